@@ -21,7 +21,7 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// Authority is a server's view of its CA.
+// Authority is what a webhook needs of the server's CA.
 type Authority interface {
 	// Bundle returns the roots, which the leader writes into each caBundle.
 	Bundle() (*trust.Bundle, error)

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/mesh"
 	"github.com/chancery-project/chancery/mesh/registry"
 )
 
@@ -15,13 +16,14 @@ import (
 // traffic. Only cluster IPs and pod IPs prove ownership, because the cluster assigns them.
 type addressOwners struct {
 	registry *registry.Registry
+	settings *Settings
 	// A Service that has looked up an address must be rebuilt when the address changes its owner.
 	dependents map[netip.Addr][]registry.Name
 	lookedUp   map[registry.Name]map[netip.Addr]bool // the inverse of dependents
 }
 
-func newAddressOwners(r *registry.Registry) addressOwners {
-	return addressOwners{r, map[netip.Addr][]registry.Name{}, map[registry.Name]map[netip.Addr]bool{}}
+func newAddressOwners(r *registry.Registry, s *Settings) addressOwners {
+	return addressOwners{r, s, map[netip.Addr][]registry.Name{}, map[registry.Name]map[netip.Addr]bool{}}
 }
 
 // markDependents adds to dirty the Services that have one of the changed addresses, or have looked one up.
@@ -96,23 +98,18 @@ func (b *addressOwners) lookUp(service *registry.Object, a netip.Addr) (owner *r
 	return owner, onHostNetwork
 }
 
-// writtenByAdmins reports whether an object comes from a file or from the root namespace, and so from no tenant.
-func (c *Controller) writtenByAdmins(o *registry.Object) bool {
-	return o.Cluster == registry.Files || o.Namespace == c.settings.config.RootNamespace
-}
-
 // checkEndpoints drops the endpoints of a headless Service whose address another namespace owns. It also returns the
 // addresses without an owner, which apply only to the clients in the Service's namespace. Admins may declare such
 // addresses for all clients.
-func (c *Controller) checkEndpoints(
-	in *input, i registry.Instance,
+func (b *addressOwners) checkEndpoints(
+	in *serviceInput, i registry.Instance,
 ) (kept []registry.Endpoint, unowned map[netip.Addr]bool) {
 	entry, _ := i.Value.(*registry.Entry)
-	mayDeclare := c.writtenByAdmins(i.Object) && (entry == nil || !entry.Private)
+	mayDeclare := b.settings.writtenByAdmins(i.Object) && (entry == nil || !entry.Private)
 	unowned = map[netip.Addr]bool{}
 	var finding, warning string // each about the first such endpoint
 	for _, e := range i.Endpoints {
-		owner, onHostNetwork := c.derived.addresses.lookUp(i.Object, e.Address)
+		owner, onHostNetwork := b.lookUp(i.Object, e.Address)
 		if owner != nil && owner.Namespace != i.Namespace {
 			if finding == "" {
 				finding = fmt.Sprintf("its endpoint %s is an address of another namespace", e.Address)
@@ -139,10 +136,10 @@ func (c *Controller) checkEndpoints(
 
 // lostAddresses returns the addresses and ports that a Service loses to one of another namespace, and records a finding
 // for the first of them. An API server assigns each cluster IP once, so this happens only with files.
-func (c *Controller) lostAddresses(in *input, i registry.Instance) (lost []netip.AddrPort) {
+func (b *addressOwners) lostAddresses(in *serviceInput, i registry.Instance) (lost []netip.AddrPort) {
 	for _, a := range i.Addresses {
 		winners := map[uint16]*registry.Object{} // by port
-		for _, o := range c.registry.ServicesAt(a) {
+		for _, o := range b.registry.ServicesAt(a) {
 			conflicts := o.Namespace != i.Namespace && shareAddressSpace(o, i.Object)
 			if conflicts && compareOwners(o, i.Object) < 0 {
 				for _, p := range o.Value.(*registry.Service).Ports {
@@ -166,7 +163,7 @@ func (c *Controller) lostAddresses(in *input, i registry.Instance) (lost []netip
 
 // ownedAddresses returns the addresses at which clients dial a Service, and that its namespace owns. Blocking them
 // cannot affect another namespace's Services.
-func (c *Controller) ownedAddresses(in *input, i registry.Instance) []netip.Addr {
+func (b *addressOwners) ownedAddresses(in *serviceInput, i registry.Instance) []netip.Addr {
 	candidates := slices.Clone(i.Addresses)
 	for _, e := range i.Endpoints {
 		if in.headless && len(candidates) < maxBlocked {
@@ -174,7 +171,35 @@ func (c *Controller) ownedAddresses(in *input, i registry.Instance) []netip.Addr
 		}
 	}
 	return collect.Filter(candidates, func(a netip.Addr) bool {
-		owner, _ := c.derived.addresses.lookUp(i.Object, a)
+		owner, _ := b.lookUp(i.Object, a)
 		return owner != nil && owner.Namespace == i.Namespace
 	})
+}
+
+// addEntryAddresses adds the addresses of a ServiceEntry. Anyone can list any address there, so an address that the
+// cluster has assigned is ignored. The other addresses apply only to the clients of the entry's namespace, unless the
+// entry is exported and is in a file or in the root namespace.
+func (b *addressOwners) addEntryAddresses(d *mesh.Destination, in *serviceInput, i registry.Instance) {
+	var free []netip.Addr
+	for _, a := range i.Addresses {
+		if owner, _ := b.lookUp(i.Object, a); owner == nil {
+			free = append(free, a)
+		} else {
+			in.found = append(in.found, findingOf(i.Object, fmt.Sprintf("%s is the address of a Service or pod", a),
+				"that address is ignored"))
+		}
+	}
+	cluster := b.settings.scopeOf(i.Cluster)
+	private := i.Value.(*registry.Entry).Private
+	switch {
+	case len(free) == 0:
+	case b.settings.writtenByAdmins(i.Object) && !private:
+		d.Addresses[cluster] = append(d.Addresses[cluster], free...)
+	default:
+		d.LocalAddresses = collect.Put(d.LocalAddresses, cluster, append(d.LocalAddresses[cluster], free...))
+		if !private {
+			in.found = append(in.found, warningOf(i.Object, "it is not in the root namespace",
+				"proxies of other namespaces treat its addresses as unknown"))
+		}
+	}
 }

@@ -25,18 +25,17 @@ import (
 const maxListed = 5
 
 // describeHost describes a call to a DNS name or an IP address.
-func (t Traffic) describeHost(
+func (c *callDescriber) describeHost(
 	ctx context.Context, f *callpath.Facts, client party, q *adminv1.DescribeCallRequest,
 ) error {
-	c := t.Controller
 	host := q.GetHost()
 	port := q.GetPort()
 	meshClient := mesh.Client{Cluster: client.Cluster, Namespace: client.Namespace, Labels: client.labels}
 	if d := c.meshDestination(meshClient, host); d != nil {
-		return t.describeService(ctx, f, client, nameOf(d.Name), d, port)
+		return c.describeService(ctx, f, client, nameOf(d.Name), d, port)
 	}
 	if ip, err := netip.ParseAddr(host); err == nil {
-		for _, o := range c.registry.Holders(ip) {
+		for _, o := range c.objects.registry.Holders(ip) {
 			if pod, ok := o.Value.(*registry.Pod); ok && !pod.HostNetwork {
 				return status.Errorf(codes.InvalidArgument, "%s is the address of pod %s; name its service", ip, o.Name)
 			}
@@ -45,7 +44,7 @@ func (t Traffic) describeHost(
 	if port == 0 || port > math.MaxUint16 {
 		return nil // a name without a port is taken for a service's
 	}
-	x := c.outside.Load()
+	x := c.publisher.egress.plan.Load()
 	at := opening{scope{client.Cluster, client.Namespace}, host, uint16(port)}
 	d := x.reached(at)
 	if d == nil && c.isNamespace(client, q.GetServiceNamespace()) {
@@ -57,7 +56,7 @@ func (t Traffic) describeHost(
 		if taker := x.takerOf(at); taker != nil && !f.Outside.Passthrough {
 			f.Outside.TakenBy = taker.Outside.By
 		}
-		f.Outside.Unlisted = x.whyCannotOpen(scope{c.scopeOf(client.Cluster), client.Namespace}) != ""
+		f.Outside.Unlisted = x.whyCannotOpen(scope{c.settings.scopeOf(client.Cluster), client.Namespace}) != ""
 		f.Outside.TLSOnly = x.refusal(meshClient, host, uint16(port))
 		f.Outside.Misses = c.misses(client, host, port)
 		return nil
@@ -74,24 +73,24 @@ func (t Traffic) describeHost(
 	f.Found = true
 	f.Port = &p
 	f.Outside.Entry = d.Outside.By
-	f.Closures = c.closures(registry.Name{Namespace: client.Namespace}, client.Namespace)
+	f.Closures = c.findings.closures(registry.Name{Namespace: client.Namespace}, client.Namespace)
 	return nil
 }
 
 // isNamespace reports whether the client's cluster has a namespace of a name.
-func (c *Controller) isNamespace(client party, name string) bool {
-	return name == client.Namespace || c.registry.Get(namespaceKey(client.Cluster, name)) != nil
+func (c *callDescriber) isNamespace(client party, name string) bool {
+	return name == client.Namespace || c.objects.registry.Get(namespaceKey(client.Cluster, name)) != nil
 }
 
 // meshDestination returns the service or external service that a client reaches at a host or an address, or nil.
-func (c *Controller) meshDestination(client mesh.Client, host string) (found *mesh.Destination) {
+func (c *callDescriber) meshDestination(client mesh.Client, host string) (found *mesh.Destination) {
 	root := c.settings.config.RootNamespace
 	names := []string{kuma.HostPrefix + host, client.Namespace + "/" + host, root + "/" + host}
 	if service, ok := strings.CutSuffix(host, ".mesh"); ok {
 		names = append(names, kuma.ServicePrefix+service)
 	}
 	for _, name := range names {
-		if r, ok := c.table.Get(name); ok && r.Destination != nil {
+		if r, ok := c.publisher.table.Get(name); ok && r.Destination != nil {
 			return r.Destination
 		}
 	}
@@ -99,7 +98,7 @@ func (c *Controller) meshDestination(client mesh.Client, host string) (found *me
 	if err != nil {
 		return nil
 	}
-	c.table.eachDestination(func(d *mesh.Destination) {
+	c.publisher.table.eachDestination(func(d *mesh.Destination) {
 		own := strings.HasPrefix(d.Name, client.Namespace+"/")
 		has := func(by map[string][]netip.Addr) bool {
 			return slices.Contains(by[""], ip) || slices.Contains(by[client.Cluster], ip)
@@ -116,11 +115,11 @@ func (c *Controller) meshDestination(client mesh.Client, host string) (found *me
 }
 
 // misses says why the ServiceEntries that name a host or an address do not open its port to a client.
-func (c *Controller) misses(client party, host string, port uint32) (all []string) {
+func (c *callDescriber) misses(client party, host string, port uint32) (all []string) {
 	ip, _ := netip.ParseAddr(host)
 	names := func(pattern string) bool { return mesh.MatchesHost(pattern, host) }
-	found := c.outside.Load().found
-	for _, o := range c.registry.List(registry.ServiceEntries) {
+	found := c.publisher.egress.plan.Load().found
+	for _, o := range c.objects.registry.List(registry.ServiceEntries) {
 		e := o.Value.(*registry.Entry)
 		if !slices.ContainsFunc(e.Hosts, names) &&
 			!slices.ContainsFunc(e.Addresses, func(p netip.Prefix) bool { return p.Contains(ip) }) {

@@ -15,19 +15,13 @@ import (
 const maxCheckWarnings = 10_000
 
 // AddCheckInput adds what `policy check` would say of the registry's objects if it read them from files, and the pods
-// and Services of mesh.files. cluster selects among the watched clusters, unless it is "". c may be nil.
-func (c *Controller) AddCheckInput(cluster string, in *policyserver.CheckInput) {
-	if c == nil {
-		return
+// and Services of mesh.files. cluster selects among the watched clusters, unless it is "".
+func (fs *Findings) AddCheckInput(cluster string, in *policyserver.CheckInput) {
+	if fs.files != nil {
+		fs.files.addCheckInput(in)
 	}
-	for _, value := range c.fileInputs.Range {
-		ofFile := value.(*policyserver.CheckInput)
-		in.Objects = append(in.Objects, ofFile.Objects...)
-		in.Warnings = append(in.Warnings, ofFile.Warnings...)
-	}
-	in.Warn(lint.Ignored, c.files.Warnings()...)
 	var all []policyserver.CheckWarning
-	seen := map[finding]bool{} // each view has the objects of the files
+	seen := map[finding]bool{} // each cluster has the objects of the files
 	add := func(id string, key registry.Key, problems ...policy.Problem) {
 		for _, p := range problems {
 			f := finding{Key: key, source: p.Field, cause: p.Message}
@@ -39,28 +33,28 @@ func (c *Controller) AddCheckInput(cluster string, in *policyserver.CheckInput) 
 			}
 		}
 	}
-	for _, s := range c.registry.Invalid() {
+	for _, s := range fs.registry.Invalid() {
 		add(lint.Reading, s.Key, s.Errors...)
 	}
-	for _, o := range c.registry.Warned() {
+	for _, o := range fs.registry.Warned() {
 		add(lint.Reading, o.Key, o.Warnings...)
 	}
-	for _, v := range c.serving() {
-		if cluster != "" && v.cluster != "" && v.cluster != cluster {
+	for _, p := range fs.publishers.serving() {
+		if cluster != "" && p.objects.cluster != "" && p.objects.cluster != cluster {
 			continue
 		}
-		x := v.outside.Load()
+		x := p.egress.plan.Load()
 		if x == nil {
 			in.Notes = append(in.Notes, "the server's registry has not synced, so its objects were not checked")
 			continue
 		}
 		in.ClosedBy = cmp.Or(in.ClosedBy, x.closedByAdmins(""))
-		for _, f := range slices.Concat(x.found, ruleFindings(v.derived.rules.Load().Problems)) {
-			if !c.leftToIstio(f) {
+		for _, f := range slices.Concat(x.found, ruleFindings(p.services.rules.Load().Problems)) {
+			if !fs.coverage.leftToIstio(f) {
 				add(lint.Ignored, f.Key, policy.Problem{Message: f.cause + "; " + f.effect})
 			}
 		}
-		for _, w := range cmp.Or(v.kuma.compiled.Load(), new(kuma.Mesh)).Warnings {
+		for _, w := range cmp.Or(p.kuma.compiled.Load(), new(kuma.Mesh)).Warnings {
 			if !w.Object.Closed {
 				add(lint.Reading, w.Object.Key, policy.Problem{Message: w.Message})
 			}

@@ -1,20 +1,13 @@
 package control
 
 import (
-	"cmp"
-	"errors"
 	"fmt"
-	"net/netip"
-	"slices"
 
 	"k8s.io/apimachinery/pkg/util/validation"
 
-	"github.com/chancery-project/chancery/csr/clusters"
-	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/config"
-	"github.com/chancery-project/chancery/mesh/global"
 	"github.com/chancery-project/chancery/mesh/kuma"
-	"github.com/chancery-project/chancery/mesh/registry"
+	"github.com/chancery-project/chancery/mesh/wds"
 )
 
 // Config is the group `mesh`.
@@ -64,9 +57,6 @@ type ClusterConfig struct {
 
 // Paths are the fields that name files.
 func (c *Config) Paths() (all []*string) {
-	if c == nil {
-		return nil
-	}
 	for i := range c.Files {
 		all = append(all, &c.Files[i])
 	}
@@ -81,100 +71,35 @@ func (c *Config) Read() (all []config.File) {
 	return all
 }
 
-// EnforcesRegistryOnly returns EnforceRegistryOnly or its default. c may be nil.
+// EnforcesRegistryOnly returns EnforceRegistryOnly or its default.
 func (c *Config) EnforcesRegistryOnly() bool {
-	return c == nil || c.EnforceRegistryOnly == nil || *c.EnforceRegistryOnly
+	return c.EnforceRegistryOnly == nil || *c.EnforceRegistryOnly
 }
 
-// Settings is a validated Config.
-type Settings struct {
-	config      Config // with defaults
-	passthrough bool
-	namespace   string         // see SetFileNamespace
-	kubeconfigs []string       // of config.Clusters; empty: in-cluster
-	injection   *injection     // may be nil
-	networks    []netip.Prefix // of config.ClusterNetworks
-
-	global      []global.Cluster  // the entries of mesh.global.clusters
-	globalNames map[string]string // see GlobalNames; by watched cluster, or by "" if there are only files
+// ZtunnelConfig is the group `mesh.ztunnel`.
+type ZtunnelConfig struct {
+	// ServiceScopeConfigs selects the GLOBAL services, as in Istio's mesh config. Default: those labeled
+	// istio.io/global=true.
+	ServiceScopeConfigs []wds.ScopeConfig `json:"serviceScopeConfigs,omitempty"`
+	// SingleCluster sends each ztunnel only its own cluster, and no scope.
+	SingleCluster bool `json:"singleCluster,omitempty"`
+	// GatewayNamespaces may hold east-west Gateways, besides the root namespace. Their writers control the way into a
+	// network.
+	GatewayNamespaces []string `json:"gatewayNamespaces,omitempty"`
 }
 
-// withDefaults returns the settings for a config, without validating it.
-func withDefaults(c *Config) *Settings {
-	s := &Settings{config: *c, passthrough: c.Passthrough == nil || *c.Passthrough}
-	s.config.RootNamespace = cmp.Or(c.RootNamespace, "istio-system")
-	s.config.ClusterDomain = cmp.Or(c.ClusterDomain, "cluster.local")
-	return s
-}
-
-// Parse validates the group. It returns nil if the group is absent.
-func Parse(c *Config, known *clusters.Clusters) (*Settings, error) {
-	if c == nil {
-		return nil, nil
-	}
-	s := withDefaults(c)
-	if err := c.Kuma.Check(); err != nil {
-		return nil, fmt.Errorf("mesh.kuma.%w", err)
-	}
-	switch {
-	case len(c.Clusters)+len(c.Files) == 0:
-		return nil, errors.New("mesh: clusters and files are both empty; set one, or remove mesh")
-	case c.Kuma.Mode == kuma.Enforce && c.Passthrough == nil:
-		return nil, errors.New("mesh.passthrough: required with kuma.mode enforce; set it to false, or to true to let " +
-			"clients bypass the permissions by dialing an address directly")
-	case slices.Contains(c.Files, ""):
-		return nil, errors.New("mesh.files: an entry is empty")
-	case len(validation.IsDNS1123Label(s.config.RootNamespace)) > 0:
-		return nil, fmt.Errorf("mesh.rootNamespace: invalid namespace %.80q", c.RootNamespace)
-	case len(validation.IsDNS1123Subdomain(s.config.ClusterDomain)) > 0:
-		return nil, fmt.Errorf("mesh.clusterDomain: invalid DNS name %.80q", c.ClusterDomain)
-	}
-	if err := cmp.Or(c.Ztunnel.validate(), checkEgressNamespaces(c.EgressNamespaces)); err != nil {
-		return nil, err
-	}
-	for _, text := range c.ClusterNetworks {
-		network, err := netip.ParsePrefix(text)
-		if err != nil || network.Addr().Is4In6() {
-			return nil, fmt.Errorf("mesh.clusterNetworks: %.80q is not a network such as 10.0.128.0/18", text)
-		}
-		s.networks = append(s.networks, network.Masked())
-	}
-	for i, one := range c.Clusters {
-		field := fmt.Sprintf("mesh.clusters[%d].name", i)
-		if one.Name == "" || slices.ContainsFunc(c.Clusters[:i],
-			func(o ClusterConfig) bool { return o.Name == one.Name }) {
-			return nil, fmt.Errorf("%s: is missing or listed twice", field)
-		}
-		found, err := known.WithServer(field, one.Name)
-		if err != nil {
-			return nil, err
-		}
-		s.kubeconfigs = append(s.kubeconfigs, found.Kubeconfig)
-	}
-	var err error
-	s.injection, err = parseInjection(c.Injection, known)
-	if err != nil {
-		return nil, err
-	}
-	return s, nil
-}
-
-// Clusters returns the names of the registry's clusters, including that of the files.
-func (s *Settings) Clusters() (names []string) {
-	if s == nil {
+// checkZtunnel validates the group, which may be absent.
+func checkZtunnel(z *ZtunnelConfig) error {
+	if z == nil {
 		return nil
 	}
-	names = collect.Map(s.config.Clusters, func(c ClusterConfig) string { return c.Name })
-	if len(s.config.Files) > 0 {
-		names = append(names, registry.Files)
+	if _, _, err := wds.NewScopes(z.ServiceScopeConfigs); err != nil {
+		return fmt.Errorf("mesh.ztunnel.%w", err)
 	}
-	return names
-}
-
-// Names returns the root namespace and the cluster domain, which secure naming uses without the group `naming`.
-func (s *Settings) Names() (root, domain string) {
-	if s == nil {
-		return "", ""
+	for i, name := range z.GatewayNamespaces {
+		if len(validation.IsDNS1123Label(name)) > 0 {
+			return fmt.Errorf("mesh.ztunnel.gatewayNamespaces[%d]: invalid namespace %.80q", i, name)
+		}
 	}
-	return s.config.RootNamespace, s.config.ClusterDomain
+	return nil
 }

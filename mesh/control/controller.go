@@ -4,28 +4,25 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
-	"maps"
-	"slices"
-	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sync/errgroup"
 
 	"github.com/chancery-project/chancery/admin/access"
+	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/bundle/namingserver"
 	"github.com/chancery-project/chancery/health/enforcement"
-	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/limits"
-	"github.com/chancery-project/chancery/internal/notify"
 	"github.com/chancery-project/chancery/kube/podwatch"
 	"github.com/chancery-project/chancery/kube/webhook"
-	"github.com/chancery-project/chancery/mesh/destinationrule"
+	"github.com/chancery-project/chancery/mesh/global"
 	"github.com/chancery-project/chancery/mesh/policyserver"
 	"github.com/chancery-project/chancery/mesh/registry"
 	"github.com/chancery-project/chancery/mesh/wds"
+	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/percluster"
+	"github.com/chancery-project/chancery/sync/hub"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -52,70 +49,40 @@ type Env struct {
 	PodWatch podwatch.Shared // optional
 }
 
-// Controller keeps the registry and the destinations up to date. It is nil if the mesh is not configured.
+// trustDomains returns the local trust domains and their aliases, the current one first.
+func (env Env) trustDomains() []string {
+	return policyserver.LocalDomains(env.Authority.Document(), env.Domain, env.Aliases)
+}
+
+// Controller assembles and runs the client side of the mesh: sources fill the registry, and publishers derive the
+// tables that agents follow. Its other parts report on those.
 type Controller struct {
-	env      Env
-	settings *Settings
-	registry *registry.Registry
-	watch    *registry.Watch
-	clusters []*registry.Cluster
-	wds      *wds.Server // may be nil
-	scopes   wds.Scopes  // set with wds
+	Publishers *Publishers
+	Coverage   *Coverage
+	Findings   *Findings
+	Status     *Status
+	// Ztunnels is nil without mesh.ztunnel.
+	Ztunnels *Ztunnels
 
-	injection *webhook.Server // may be nil
-
-	files       *policyserver.Watcher         // may be nil
-	fileObjects map[string][]*registry.Object // by path; owned by followFiles
-	fileInputs  sync.Map                      // the pods and Services of each path, as a *policyserver.CheckInput
-	duplicates  atomic.Pointer[[]string]      // describes the objects that the files define more than once
-
-	// If several clusters are watched, each has a view: a Controller that sees only that cluster's objects and those of
-	// the files. Of its fields, a view uses env, settings, registry, watch and those from here on. The top-level
-	// Controller, which Open returns, sees all objects. With views, it serves the agents that are in no watched
-	// cluster.
-	views []*Controller
-	top   *Controller // the top-level Controller, which may be this one
-	// cluster is the one whose proxies get this Controller's destinations. It is empty if those of several clusters do,
-	// or if none is watched.
-	cluster   string
-	kumaWatch *registry.Watch // a view's watch of all clusters' objects; nil unless Kuma's objects are read
-	restored  atomic.Bool     // GoodFile was loaded
-	waitUntil time.Time       // when the wait for clusters that have not synced ends
-
-	fault   atomic.Pointer[string] // the error of the last pass of publish, or nil
-	derived derivation
-	entries entryIndex
-	kuma    kumaState
-	outside atomic.Pointer[outside]
-	global  globalState
-	table   table
-
-	ztunnels ztunnels
-	surveys  enforcement.Memo[*coverage] // caches the result of survey
+	env       Env
+	registry  *registry.Registry
+	clusters  []*registry.Cluster
+	files     *fileSource     // nil without mesh.files
+	injection *webhook.Server // nil without mesh.injection
+	global    *globalGroup
+	failures  *failureSources
 }
 
 // Open creates a Controller. It contacts no API server before Run.
 func (s *Settings) Open(env Env) (*Controller, error) {
-	if s == nil {
-		return nil, nil
-	}
-	c := &Controller{env: env, settings: s, fileObjects: map[string][]*registry.Object{}}
-	kinds := []*registry.Kind{destinationrule.Kind}
-	if s.config.Ztunnel != nil {
-		kinds = append(kinds, wds.Gateways)
-	}
-	if s.config.EnforcesRegistryOnly() {
-		kinds = append(kinds, registry.Sidecars)
-	}
-	c.registry = registry.New(s.Clusters(), append(kinds, s.kumaKinds()...)...)
-	c.registry.Exempt(s.config.RootNamespace, s.config.Kuma.SystemNamespace())
-	c.registry.FeedNaming(env.Naming.Cluster)
-	c.watch = c.registry.Watch()
-	c.derived.addresses = newAddressOwners(c.registry)
-	c.openViews()
-	c.openGlobal()
+	r := registry.New(s.Clusters(), s.registryKinds()...)
+	r.Exempt(s.config.RootNamespace, s.config.Kuma.SystemNamespace())
+	r.FeedNaming(env.Naming.Cluster)
+	ps := newPublishers(s, env, r)
+	c := &Controller{Publishers: ps, env: env, registry: r, global: openGlobal(s, env, ps)}
+
 	for i, one := range s.config.Clusters {
-		cluster, err := registry.NewCluster(c.registry, one.Name, s.kubeconfigs[i], env.PodWatch, env.Logger)
+		cluster, err := registry.NewCluster(r, one.Name, s.kubeconfigs[i], env.PodWatch, env.Logger)
 		if err != nil {
 			return nil, fmt.Errorf("mesh.clusters[%d]: %w", i, err)
 		}
@@ -123,141 +90,121 @@ func (s *Settings) Open(env Env) (*Controller, error) {
 		limits.DeclareCapacity(env.Metrics, "registry_namespace_percent", cluster.QuotaUsage)
 	}
 	if len(s.config.Files) > 0 {
-		c.files = policyserver.NewWatcher(policyserver.FilesConfig{
-			Paths: s.config.Files, Take: c.takeFile, Gone: c.dropFile, Logger: env.Logger,
-		})
+		c.files = newFileSource(s, env, r)
 	}
-	var err error
-	hook := webhook.Env{Authority: env.Authority, Certificate: env.Certificate, Logger: env.Logger}
-	c.injection, err = s.injection.open(hook, env.PodWatch)
-	if err != nil {
-		return nil, err
+	if s.injection != nil {
+		hook := webhook.Env{Authority: env.Authority, Certificate: env.Certificate, Logger: env.Logger}
+		var err error
+		c.injection, err = s.injection.open(hook, env.PodWatch)
+		if err != nil {
+			return nil, err
+		}
 	}
-	for _, v := range c.deriving() {
-		v.derived.usage.declare(env.Metrics)
+	if s.config.Ztunnel != nil {
+		c.Ztunnels = &Ztunnels{settings: s, env: env, registry: r, waitUntil: ps.startup.waitUntil}
 	}
-	c.registerGauges()
+
+	c.failures = &failureSources{clusters: c.clusters, files: c.files, injection: c.injection, publishers: ps}
+	c.Findings = newFindings(ps, c.files)
+	c.Coverage = c.Findings.coverage
+	c.Status = &Status{
+		actorOf: env.ActorOf, publishers: ps, findings: c.Findings, failures: c.failures, global: c.global,
+		ztunnels: c.Ztunnels,
+	}
+	for _, p := range ps.all() {
+		p.services.usage.declare(env.Metrics)
+	}
+	c.Status.registerGauges(env.Metrics)
 	return c, nil
-}
-
-func (c *Controller) registerGauges() {
-	gauge := func(name, help string, count func() int) {
-		opts := prometheus.GaugeOpts{Name: name, Help: help}
-		c.env.Metrics.MustRegister(prometheus.NewGaugeFunc(opts, func() float64 { return float64(count()) }))
-	}
-	gauge("chancery_mesh_invalid_objects",
-		"Objects of the service registry that are invalid, over a limit or in conflict.",
-		func() int { return len(c.faulty()) })
-	gauge("chancery_mesh_failing",
-		"Failures of the service registry's sources and of the injection webhook, as in `chancery mesh status`.",
-		func() int { return len(c.failures(0)) })
-	gauge("chancery_mesh_peers_unreachable",
-		"Clusters of other CAs in `mesh.global` whose changes do not reach this replica.",
-		func() int { return len(c.unreachablePeers(0)) })
-}
-
-// Resources returns what agents follow, or nil if the mesh is not configured.
-func (c *Controller) Resources() *notify.Table[[]byte] {
-	if c == nil {
-		return nil
-	}
-	return &c.table.encoded
-}
-
-// NamingChanged has the destinations of some services derived again, because their identities have changed. Call it
-// without services once naming has synced.
-func (c *Controller) NamingChanged(services ...string) {
-	if c == nil {
-		return
-	}
-	names := collect.Map(services, nameOf)
-	for _, v := range c.deriving() {
-		v.watch.Touch(names...)
-	}
 }
 
 // Run keeps everything up to date until ctx is canceled.
 func (c *Controller) Run(ctx context.Context) error {
-	if c == nil {
-		return nil
-	}
-	if c.wds != nil {
-		defer c.wds.Close()
-	}
+	ps := c.Publishers
 	g, ctx := errgroup.WithContext(ctx)
 	if c.env.GoodFile != "" {
-		c.restore()
+		saved := newSavedObjects(c.registry, c.env.GoodFile, c.env.Logger)
+		ps.startup.restored.Store(saved.restore())
 		changes := c.registry.WatchKinds(c.registry.Persistent())
-		g.Go(func() error { return c.save(ctx, changes) })
+		g.Go(func() error { return saved.save(ctx, changes) })
 	}
-	if c.settings.config.Ztunnel != nil {
+	if c.Ztunnels != nil {
+		defer c.Ztunnels.close()
 		changes := c.registry.WatchKinds([]*registry.Kind{registry.Services, registry.Namespaces})
-		g.Go(func() error { return c.followWaypoints(ctx, changes) })
+		g.Go(func() error { return ps.followWaypoints(ctx, changes) })
 		pods := c.registry.WatchKinds([]*registry.Kind{registry.Pods, registry.Namespaces, wds.Gateways})
-		g.Go(func() error { return c.followWaypointPods(ctx, pods) })
+		g.Go(func() error { return ps.followWaypointPods(ctx, pods) })
 	}
 	if len(c.global.group) > 0 {
-		g.Go(func() error { return c.followDomains(ctx) })
+		g.Go(func() error { return c.global.followDomains(ctx) })
 		if c.env.GlobalFile != "" {
-			g.Go(func() error { return c.saveGlobal(ctx) })
+			g.Go(func() error { return c.global.save(ctx) })
 		}
 	}
 	for _, cluster := range c.clusters {
 		g.Go(func() error { return cluster.Run(ctx) })
 	}
 	if c.files != nil {
-		g.Go(func() error { return c.files.Watch(ctx, c.filesChanged) })
+		g.Go(func() error { return c.files.run(ctx) })
 	}
-	g.Go(func() error { return c.injection.Run(ctx) })
-	defer time.AfterFunc(time.Until(c.waitUntil), c.stopWaiting).Stop()
-	for _, v := range c.deriving() {
-		g.Go(func() error { return v.publish(ctx) })
+	if c.injection != nil {
+		g.Go(func() error { return c.injection.Run(ctx) })
+	}
+	defer time.AfterFunc(time.Until(ps.startup.waitUntil), ps.stopWaiting).Stop()
+	for _, p := range ps.all() {
+		g.Go(func() error { return p.run(ctx) })
 	}
 	return g.Wait()
 }
 
-// takeFile records the objects of a file. After an error, the file's previous objects stay.
-func (c *Controller) takeFile(path string, data []byte) error {
-	all, err := c.readFile(path, data)
-	if err == nil {
-		c.fileObjects[path] = all
-	}
-	return err
-}
+// Global returns the sources of the clusters that exchange global Services.
+func (c *Controller) Global() global.Group { return c.global.group }
 
-// dropFile forgets the objects of a file.
-func (c *Controller) dropFile(path string) {
-	delete(c.fileObjects, path)
-	c.fileInputs.Delete(path)
-}
+// Injection returns the injection webhook, or nil if it is not configured.
+func (c *Controller) Injection() *webhook.Server { return c.injection }
 
-// filesChanged passes the objects of all files to the registry.
-func (c *Controller) filesChanged() {
-	var all []*registry.Object
-	for _, path := range slices.Sorted(maps.Keys(c.fileObjects)) {
-		all = append(all, c.fileObjects[path]...)
+// Traffic returns the admin service chancery.v1.Traffic. subscribe subscribes to a workload's policies as its agent
+// would, and notices returns the policies that a pod's proxy does not enforce as written. Both are nil if policies are
+// not configured.
+func (c *Controller) Traffic(
+	subscribe func(policy.Workload) hub.PolicySubscription,
+	notices func(cluster, namespace, pod string) []enforcement.Notice,
+) adminv1.TrafficServer {
+	ps := c.Publishers
+	t := &traffic{
+		actorOf: c.env.ActorOf, trustDomains: c.env.trustDomains, publishers: ps, failures: c.failures,
+		describers: map[*publisher]*callDescriber{},
 	}
-	c.duplicates.Store(new(c.registry.ReplaceFiles(all)))
-}
-
-// failures lists the sources that have not synced, or have failed for at least minAge.
-func (c *Controller) failures(minAge time.Duration) (all []string) {
-	for _, cluster := range c.clusters {
-		all = append(all, cluster.Failures(minAge)...)
-	}
-	if c.files != nil {
-		all = append(all, c.files.Failures(minAge)...)
-	}
-	if err := c.injection.Failure(minAge); err != nil {
-		all = append(all, err.Error())
-	}
-	for _, v := range c.deriving() {
-		if fault := v.fault.Load(); fault != nil {
-			all = append(all, *fault)
+	for _, p := range ps.all() {
+		findings := c.Findings
+		if p != ps.meshWide { // only the objects of the client's own cluster can close its calls
+			findings = newFindings(&Publishers{meshWide: p}, nil)
+		}
+		t.describers[p] = &callDescriber{
+			settings: p.settings, objects: p.objects, publisher: p, findings: findings, publishers: ps,
+			global: c.global, ztunnels: c.Ztunnels, subscribe: subscribe, notices: notices,
 		}
 	}
-	if duplicates := c.duplicates.Load(); duplicates != nil {
-		all = append(all, *duplicates...)
+	return t
+}
+
+// Surroundings returns what the registry knows for the statuses of policies. The caller adds the Pods.
+func (c *Controller) Surroundings() policyserver.Surroundings {
+	ps := c.Publishers
+	s := policyserver.Surroundings{
+		OptedIn: ps.meshWide.objects.optedIn, WaypointsOf: ps.waypointsOf,
+		NonHTTPPorts: func(cluster, namespace, pod string) map[uint16]policy.Protocol {
+			return nonHTTPPorts(c.registry, cluster, namespace, pod)
+		},
+		BackendsOf: func(cluster string, service registry.Name) []registry.Backend {
+			return ps.of(cluster).objects.backendsOf(cluster, service)
+		},
+		Admit: func(o *registry.Object) []policy.Problem {
+			return admissionWarnings(ps.of(o.Cluster).objects, ps.meshWide.closedBy(), o)
+		},
 	}
-	return all
+	if c.Ztunnels != nil {
+		s.Ztunnel = c.Ztunnels.connected
+	}
+	return s
 }

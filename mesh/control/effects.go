@@ -1,46 +1,20 @@
 package control
 
 import (
-	"fmt"
-	"maps"
 	"slices"
 	"strings"
 
 	"github.com/chancery-project/chancery/internal/collect"
-	"github.com/chancery-project/chancery/kube/dataplane"
-	"github.com/chancery-project/chancery/mesh"
 	"github.com/chancery-project/chancery/mesh/registry"
 	"github.com/chancery-project/chancery/policy"
 )
 
-// This file finds the valid objects that close traffic by mistake, or do not restrict what they say.
-
 // exportAnnotation hides a Service from other namespaces in Istio.
 const exportAnnotation = "networking.istio.io/exportTo"
 
-// ineffective describes the objects with a harmful finding, except in namespaces whose proxies all get their
-// configuration elsewhere.
-func (c *Controller) ineffective() []string {
-	var more []finding
-	for _, v := range c.serving() {
-		more = append(more, v.withoutPassthrough()...)
-	}
-	all := slices.DeleteFunc(c.findings(more...), func(f finding) bool {
-		return !f.harmful || c.leftToIstio(f)
-	})
-	return collect.Map(all, func(f finding) string {
-		return fmt.Sprintf("%s %s: %s; %s", f.Kind.Kind, f.Name, f.cause, f.effect)
-	})
-}
-
-// leftToIstio reports whether a finding is about a namespace whose proxies all get their configuration elsewhere.
-func (c *Controller) leftToIstio(f finding) bool {
-	return !f.ambient && c.covered().withoutAgents[scope{f.Cluster, f.Namespace}]
-}
-
-// withoutPassthrough returns the findings about objects whose gaps matter only if unknown addresses are closed.
-func (c *Controller) withoutPassthrough() (all []finding) {
-	x := c.outside.Load()
+// gapsWithoutPassthrough returns the findings about objects whose gaps matter only if unknown addresses are closed. x is
+// nil before the first pass.
+func gapsWithoutPassthrough(c *clusterObjects, x *egressPlan) (all []finding) {
 	if x == nil || !x.mayClose("") {
 		return nil
 	}
@@ -68,36 +42,4 @@ func (c *Controller) withoutPassthrough() (all []finding) {
 		}
 	}
 	return all
-}
-
-// reportKumaHosts finds the rules that require TLS for the host of a Kuma ExternalService, to which no rule applies.
-func (b *outsideBuilder) reportKumaHosts() {
-	hosts := slices.Sorted(maps.Keys(b.kumaHosts))
-	for _, d := range b.demands {
-		host := d.Host
-		if strings.HasPrefix(host, "*") {
-			host = collect.Find(hosts, func(h string) bool { return mesh.MatchesHost(d.Host, h) })
-		}
-		if b.kumaHosts[host] {
-			f := warningOf(d.Object, host+" is the host of a Kuma ExternalService, to which no rule applies",
-				"proxies start TLS only as that object's networking.tls says")
-			f.harmful = true
-			b.found = append(b.found, f)
-			b.rules[d.Key] = true
-		}
-	}
-}
-
-// withoutAgents returns the clusters and namespaces that have proxies, of which an agent configures none. The entry of
-// the root namespace covers the proxies of its whole cluster.
-func withoutAgents(clients []client, root string) map[scope]bool {
-	none := map[scope]bool{}
-	for _, w := range clients {
-		for _, at := range []scope{{w.Cluster, w.Namespace}, {w.Cluster, root}} {
-			if soFar, seen := none[at]; w.enforcer != dataplane.None && (soFar || !seen) {
-				none[at] = !w.enforcer.HasAgent()
-			}
-		}
-	}
-	return none
 }

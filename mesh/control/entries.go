@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
-	"net/netip"
 	"slices"
 	"strings"
 	"sync"
@@ -24,9 +23,9 @@ const maxSelections = 200_000
 // entryIndex matches WorkloadEntries with the Services and ServiceEntries that select them, and with machines. As in
 // secure naming, a selector applies only in its own namespace and cluster.
 type entryIndex struct {
-	objects map[string]map[registry.Key]*registry.Object // entries and selectors by namespace; owned by publish
+	objects map[string]map[registry.Key]*registry.Object // entries and selectors by namespace; owned by update
 
-	changed *notify.Signal         // shared with the views
+	changed *notify.Signal         // shared by the indexes of all clusters
 	mu      sync.RWMutex           // guards spaces
 	spaces  map[string]*entrySpace // by namespace; nil until the sources are synced
 }
@@ -195,9 +194,9 @@ func (s *entrySpace) addSelector(
 }
 
 // instancesOf returns a service in each cluster that has it, with the WorkloadEntries that it selects.
-func (c *Controller) instancesOf(name registry.Name) (all []registry.Instance, found []finding) {
-	all = c.registry.Service(name)
-	s := c.entries.space(name.Namespace)
+func (x *entryIndex) instancesOf(r *registry.Registry, name registry.Name) (all []registry.Instance, found []finding) {
+	all = r.Service(name)
+	s := x.space(name.Namespace)
 	isService := len(all) > 0
 	if s == nil {
 		return all, nil
@@ -219,45 +218,6 @@ func (c *Controller) instancesOf(name registry.Name) (all []registry.Instance, f
 		}
 	}
 	return all, found
-}
-
-// addEntryAddresses adds the addresses of a ServiceEntry. Anyone can list any address there, so an address that the
-// cluster has assigned is ignored. The other addresses apply only to the clients of the entry's namespace, unless the
-// entry is exported and is in a file or in the root namespace.
-func (c *Controller) addEntryAddresses(d *mesh.Destination, in *input, i registry.Instance) {
-	var free []netip.Addr
-	for _, a := range i.Addresses {
-		if holder, _ := c.derived.addresses.lookUp(i.Object, a); holder == nil {
-			free = append(free, a)
-		} else {
-			in.found = append(in.found, findingOf(i.Object, fmt.Sprintf("%s is the address of a Service or pod", a),
-				"that address is ignored"))
-		}
-	}
-	cluster := c.scopeOf(i.Cluster)
-	private := i.Value.(*registry.Entry).Private
-	switch {
-	case len(free) == 0:
-	case c.writtenByAdmins(i.Object) && !private:
-		d.Addresses[cluster] = append(d.Addresses[cluster], free...)
-	default:
-		d.LocalAddresses = collect.Put(d.LocalAddresses, cluster, append(d.LocalAddresses[cluster], free...))
-		if !private {
-			in.found = append(in.found, warningOf(i.Object, "it is not in the root namespace",
-				"proxies of other namespaces treat its addresses as unknown"))
-		}
-	}
-}
-
-// MachineEntries returns where the workloads of machines get their labels, or nil if the mesh is not configured.
-func (c *Controller) MachineEntries() hub.MachineEntries {
-	if c == nil {
-		return nil
-	}
-	if len(c.views) == 0 {
-		return c.entries.ofMachine
-	}
-	return c.entryInAnyView
 }
 
 // ofMachine returns the labels of a machine's workload, from the WorkloadEntries with its namespace and service

@@ -8,11 +8,8 @@ import (
 	"github.com/chancery-project/chancery/policy"
 )
 
-// Notices returns the problems of a cluster's objects, for their authors. c may be nil.
-func (c *Controller) Notices(cluster string) (all []events.Notice) {
-	if c == nil {
-		return nil
-	}
+// Notices returns the problems of a cluster's objects, for their authors.
+func (fs *Findings) Notices(cluster string) (all []events.Notice) {
 	add := func(key registry.Key, uid, reason, message string) {
 		if key.Cluster == cluster && uid != "" { // an Event needs its object's UID, which a stand-in lacks
 			all = append(all, events.Notice{
@@ -21,7 +18,7 @@ func (c *Controller) Notices(cluster string) (all []events.Notice) {
 			})
 		}
 	}
-	for _, s := range c.registry.Invalid() {
+	for _, s := range fs.registry.Invalid() {
 		reason := events.Invalid
 		intro := "it is ignored until it is fixed: "
 		if s.Closed {
@@ -32,21 +29,21 @@ func (c *Controller) Notices(cluster string) (all []events.Notice) {
 		}
 		add(s.Key, s.UID, reason, events.Message(intro, s.Errors))
 	}
-	for _, o := range c.registry.Warned() {
+	for _, o := range fs.registry.Warned() {
 		reason := events.Warning
 		if entry, ok := o.Value.(*registry.Entry); ok && entry.Unreadable {
 			reason = events.Invalid
 		}
 		add(o.Key, o.UID, reason, events.Message("", o.Warnings))
 	}
-	for _, f := range c.findings(c.objectGaps()...) {
+	for _, f := range fs.sorted(fs.coverage.objectGaps()...) {
 		reason := events.Invalid
 		if f.closed {
 			reason = events.Closed
 		} else if f.warning {
 			reason = events.Warning
 		}
-		if o := c.registry.Get(f.Key); o != nil {
+		if o := fs.registry.Get(f.Key); o != nil {
 			add(f.Key, o.UID, reason, events.Message(f.cause+"; "+f.effect, []policy.Problem(nil)))
 		}
 	}

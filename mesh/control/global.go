@@ -2,152 +2,137 @@ package control
 
 import (
 	"context"
+	"fmt"
+	"log/slog"
 	"maps"
+	"net/netip"
 	"slices"
-	"strings"
 	"sync/atomic"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/bundle/namingserver"
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/task"
 	"github.com/chancery-project/chancery/mesh/global"
-	"github.com/chancery-project/chancery/mesh/registry"
-	"github.com/chancery-project/chancery/mesh/wds"
 )
 
-// This file connects the clusters that have opted in. Each pass of such a cluster exports its global Services to its
-// global.Source, and adds to them what the other sources have. A peer's source is filled by package peers instead, so
-// the same checks apply under one CA and in a fleet.
+// maxGlobalServices limits the Services with remote endpoints that a status lists.
+const maxGlobalServices = 1000
 
-// firstExportsWait is how long a starting replica withholds its destinations for another cluster's exports. Without
-// them, it would take remote endpoints away from the agents that move to it.
-const firstExportsWait = 3 * time.Second
-
-// globalState is the state of mesh.global. It is zero without that group.
-type globalState struct {
-	group   global.Group
-	scopes  wds.Scopes     // selects the global Services
-	own     *global.Source // the source of this Controller's cluster; nil unless that has opted in
-	others  global.Group   // the group without own; set only with own
-	unsaved atomic.Bool    // the exports have changed since they were saved; only at the top level
+// globalGroup connects the sources of all clusters in mesh.global with the exchanges of this CA's own clusters.
+type globalGroup struct {
+	group     global.Group      // empty without mesh.global
+	exchanges []*globalExchange // of this CA's clusters that have opted in
+	naming    *namingserver.Controller
+	file      string // Env.GlobalFile
+	logger    *slog.Logger
+	unsaved   atomic.Bool // the exports have changed since they were saved
 }
 
-// openGlobal creates a source for each cluster of mesh.global, gives each view its own, and restores the saved exports.
-func (c *Controller) openGlobal() {
-	group := global.NewGroup(c.settings.global, c.exportsChanged)
-	var rules []wds.ScopeConfig
-	if z := c.settings.config.Ztunnel; z != nil {
-		rules = z.ServiceScopeConfigs
-	}
-	scopes, _, _ := wds.NewScopes(rules) // Parse has checked them
-	c.global.group = group
-	for _, v := range c.serving() {
-		if own := group.Get(c.settings.globalNames[v.cluster]); own != nil {
-			v.global.own = own
-			v.global.scopes = scopes
-			v.global.others = slices.DeleteFunc(slices.Clone(group), func(s *global.Source) bool { return s == own })
-		}
-	}
-	if len(group) > 0 && c.env.GlobalFile != "" {
-		group.Restore(global.File(c.env.GlobalFile, c.env.Logger))
-	}
-}
-
-// Global returns the sources of the clusters that exchange global Services. c may be nil.
-func (c *Controller) Global() global.Group {
-	if c == nil {
-		return nil
-	}
-	return c.global.group
-}
-
-// globalService returns the local Service of a name if it is global and its cluster has opted in, and otherwise nil.
-func (c *Controller) globalService(name registry.Name) *registry.Object {
-	if c.global.own == nil {
-		return nil
-	}
-	for _, cluster := range []string{c.cluster, registry.Files} {
-		o := c.registry.Get(registry.Key{Cluster: cluster, Kind: registry.Services, Name: name})
-		if o == nil {
+// openGlobal creates a source for each cluster of mesh.global, gives an exchange to each publisher whose cluster is
+// among them, and restores the saved exports.
+func openGlobal(s *Settings, env Env, ps *Publishers) *globalGroup {
+	g := &globalGroup{naming: env.Naming, file: env.GlobalFile, logger: env.Logger}
+	g.group = global.NewGroup(s.global, g.exportsChanged)
+	for _, p := range ps.serving() {
+		own := g.group.Get(s.globalNames[p.objects.cluster])
+		if own == nil {
 			continue
 		}
-		namespace := c.registry.Get(namespaceKey(o.Cluster, o.Namespace))
-		if namespace == nil && cluster == registry.Files { // files need not declare it
-			namespace = new(registry.Object)
+		p.global = &globalExchange{
+			own: own, others: slices.DeleteFunc(slices.Clone(g.group), func(s *global.Source) bool { return s == own }),
+			scopes: s.serviceScopes(), objects: p.objects, services: p.services, table: p.table, watch: p.watch,
+			naming: env.Naming, startup: ps.startup,
 		}
-		if !c.global.scopes.Global(namespace, o) {
-			return nil
-		}
-		return o
+		g.exchanges = append(g.exchanges, p.global)
 	}
-	return nil
-}
-
-// nameOf parses NAMESPACE/NAME.
-func nameOf(service string) (name registry.Name) {
-	name.Namespace, name.Name, _ = strings.Cut(service, "/")
-	return name
+	if len(g.group) > 0 && g.file != "" {
+		g.group.Restore(global.File(g.file, g.logger))
+	}
+	return g
 }
 
 // exportsChanged makes the other clusters derive some Services again.
-func (c *Controller) exportsChanged(from *global.Source, services []string) {
-	c.global.unsaved.Store(true)
-	for _, v := range c.serving() {
-		if v.global.own == from {
-			continue
-		}
-		isGlobal := func(n registry.Name) bool { return v.globalService(n) != nil }
-		names := collect.Filter(collect.Map(services, nameOf), isGlobal)
-		if len(names) > 0 {
-			v.watch.Touch(names...)
+func (g *globalGroup) exportsChanged(from *global.Source, services []string) {
+	g.unsaved.Store(true)
+	for _, x := range g.exchanges {
+		if x.own != from {
+			x.touch(services)
 		}
 	}
 }
 
-// markGlobal adds further Services to the changes. A Service may have become global or local if its Namespace has
-// changed. And if a local object has taken or left an address in another cluster's ranges, that affects all Services
-// that this cluster exports.
-func (c *Controller) markGlobal(changes registry.Changes) {
-	if c.global.own == nil {
-		return
-	}
-	c.markByNamespace(changes)
-	addresses := slices.Collect(maps.Keys(changes.Addresses))
-	for _, s := range c.global.others {
-		if slices.ContainsFunc(addresses, s.Owns) {
-			for service := range s.All() {
-				changes.Services[nameOf(service)] = true
-			}
-		}
-	}
-}
-
-// awaitExports waits until the other clusters' exports are current, for a limited time.
-func (c *Controller) awaitExports() {
-	ctx, cancel := context.WithTimeout(context.Background(), min(firstExportsWait, time.Until(c.top.waitUntil)))
-	defer cancel()
-	for _, s := range c.global.others {
-		clock.Await(ctx, s.Current())
-	}
-}
-
-// saveGlobal keeps the file of exports current until ctx is canceled.
-func (c *Controller) saveGlobal(ctx context.Context) error {
-	changed := func() bool { return c.global.unsaved.Swap(false) }
-	file := global.File(c.env.GlobalFile, c.env.Logger)
-	return file.Keep(ctx, task.Loop{Every: saveInterval, Delayed: true}, changed, c.global.group.Save)
+// save keeps the file of exports current until ctx is canceled.
+func (g *globalGroup) save(ctx context.Context) error {
+	changed := func() bool { return g.unsaved.Swap(false) }
+	return global.File(g.file, g.logger).Keep(ctx, task.Loop{Every: saveInterval, Delayed: true}, changed, g.group.Save)
 }
 
 // followDomains derives the remote identities again when a migration adds or removes a trust domain.
-func (c *Controller) followDomains(ctx context.Context) error {
-	domains := c.env.Naming.Domains()
+func (g *globalGroup) followDomains(ctx context.Context) error {
+	domains := g.naming.Domains()
 	return task.Loop{Every: time.Second, Delayed: true}.Run(ctx, task.Do(func() {
-		if current := c.env.Naming.Domains(); !slices.Equal(current, domains) {
+		if current := g.naming.Domains(); !slices.Equal(current, domains) {
 			domains = current
-			for _, s := range c.global.group {
-				c.exportsChanged(s, slices.Collect(maps.Keys(s.All())))
+			for _, s := range g.group {
+				g.exportsChanged(s, slices.Collect(maps.Keys(s.All())))
 			}
 		}
 	}))
+}
+
+// problems describes the pod networks that overlap, the peers that have been unreachable for at least minAge, and the
+// exports that are not accepted in full.
+func (g *globalGroup) problems(minAge time.Duration) (overlaps, unreachable, ignored []string) {
+	overlaps = g.group.Overlaps()
+	for _, x := range g.exchanges {
+		overlaps = append(overlaps, x.strayAddresses()...)
+	}
+	for _, s := range g.group {
+		ignored = append(ignored, s.Ignored()...)
+	}
+	return overlaps, g.unreachablePeers(minAge), ignored
+}
+
+// unreachablePeers describes the clusters of other CAs that have been unreachable for at least minAge.
+func (g *globalGroup) unreachablePeers(minAge time.Duration) (all []string) {
+	for _, s := range g.group {
+		if err := s.Lost(minAge); err != nil {
+			all = append(all, fmt.Sprintf("cannot follow cluster %s at %s: %v", s.Name, s.Server, err))
+		}
+	}
+	return all
+}
+
+// addToStatus adds the clusters, their problems and the remote endpoints to a status.
+func (g *globalGroup) addToStatus(resp *chanceryv1.GetMeshStatusResponse) {
+	overlaps, unreachable, ignored := g.problems(0)
+	resp.SourceErrors = slices.Concat(resp.SourceErrors, unreachable, overlaps)
+	resp.Warnings = append(resp.Warnings, ignored[:min(len(ignored), maxWarnings)]...)
+	for _, s := range g.group {
+		cluster := &chanceryv1.GlobalCluster{Name: s.Name, Own: s.Own()}
+		cluster.PodRanges = collect.Map(s.Ranges, netip.Prefix.String)
+		for _, x := range s.All() {
+			cluster.Services++
+			cluster.Endpoints += uint32(len(x.Endpoints))
+		}
+		if err := s.Lost(0); err != nil {
+			cluster.Error = err.Error()
+		}
+		resp.GlobalClusters = append(resp.GlobalClusters, cluster)
+	}
+	var all []*chanceryv1.GlobalService
+	for _, x := range g.exchanges {
+		for _, service := range x.withRemoteEndpoints() {
+			all = append(all, service)
+			for _, n := range service.GetRemoteEndpoints() {
+				resp.RemoteEndpoints += n
+			}
+		}
+	}
+	resp.GlobalServices = fairShare(all, maxGlobalServices, func(s *chanceryv1.GlobalService) string {
+		return nameOf(s.GetName()).Namespace
+	})
+	resp.GlobalServicesOmitted = uint32(len(all) - len(resp.GlobalServices))
 }

@@ -30,9 +30,9 @@ type GlobalCluster struct {
 	Server string `json:"server,omitempty"`
 }
 
-// ParseGlobal validates the group `mesh.global`. nameAtParent is empty unless this CA follows a parent. s may be nil.
+// ParseGlobal validates the group `mesh.global`. nameAtParent is empty unless this CA follows a parent.
 func (s *Settings) ParseGlobal(nameAtParent string, known []clusters.Config) error {
-	if s == nil || s.config.Global == nil || len(s.config.Global.Clusters) == 0 {
+	if s.config.Global == nil || len(s.config.Global.Clusters) == 0 {
 		return nil
 	}
 	entries := s.config.Global.Clusters
@@ -113,10 +113,7 @@ func (e GlobalCluster) parse(own bool) (global.Cluster, error) {
 	return c, nil
 }
 
-// GlobalNames returns the names under which this CA's clusters exchange global Services. s may be nil.
+// GlobalNames returns the names under which this CA's clusters exchange global Services.
 func (s *Settings) GlobalNames() []string {
-	if s == nil {
-		return nil
-	}
 	return slices.Sorted(maps.Values(s.globalNames))
 }

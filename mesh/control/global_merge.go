@@ -20,11 +20,7 @@ type globalPart struct {
 
 // exchange exports the global Services of an update, and then adds the other clusters' endpoints to them. A cluster
 // therefore never passes on what it has from another.
-func (c *Controller) exchange(next map[string]*mesh.Resource) {
-	own := c.global.own
-	if own == nil {
-		return
-	}
+func (g *globalExchange) exchange(next update) {
 	var parts []globalPart
 	change := global.Exports{}
 	for key, r := range next {
@@ -32,33 +28,33 @@ func (c *Controller) exchange(next map[string]*mesh.Resource) {
 			continue
 		}
 		change[key] = nil
-		if p := (globalPart{c.globalService(nameOf(key)), r.AsDestination()}); c.crossesClusters(p) {
-			c.dropInheritedIdentities(p)
+		if p := (globalPart{g.globalService(nameOf(key)), r.AsDestination()}); g.crossesClusters(p) {
+			g.dropInheritedIdentities(p)
 			parts = append(parts, p)
-			change[key] = c.exportOf(p)
+			change[key] = g.exportOf(p)
 		}
 	}
-	first := !c.published()
-	_ = own.Update(change, first) // only a peer's excess is an error
-	own.SetCurrent()
+	first := !g.table.published()
+	_ = g.own.Update(change, first) // only a peer's excess is an error
+	g.own.SetCurrent()
 	if first {
-		c.awaitExports()
+		g.awaitExports()
 	}
 	for _, p := range parts {
-		c.addRemote(p)
+		g.addRemote(p)
 	}
 }
 
 // crossesClusters reports whether a Service is global, open, and of a kind that can have remote endpoints.
-func (c *Controller) crossesClusters(p globalPart) bool {
+func (g *globalExchange) crossesClusters(p globalPart) bool {
 	const local = "its traffic stays in its cluster"
 	switch {
 	// The Service is removed, not global, or closed.
 	case p.service == nil || p.Destination == nil || len(p.Ports) == 0 || p.Ports[0].TLS.Mode == mesh.Closed:
 	case p.Headless:
-		c.warn(p.service, "it is global, but headless", local)
+		g.services.warn(p.service, "it is global, but headless", local)
 	case p.NodeLocal:
-		c.warn(p.service, "it is global, but has internalTrafficPolicy: Local", local)
+		g.services.warn(p.service, "it is global, but has internalTrafficPolicy: Local", local)
 	default:
 		return true
 	}
@@ -67,7 +63,7 @@ func (c *Controller) crossesClusters(p globalPart) bool {
 
 // dropInheritedIdentities keeps other clusters from naming an identity of another namespace. Secure naming gives a
 // Service without a local identity those of all clusters. Only local endpoints with mutual TLS need any of them.
-func (c *Controller) dropInheritedIdentities(p globalPart) {
+func (g *globalExchange) dropInheritedIdentities(p globalPart) {
 	secured := func(port mesh.Port) bool {
 		return slices.ContainsFunc(port.Endpoints, func(e mesh.Endpoint) bool { return e.MTLS })
 	}
@@ -75,45 +71,39 @@ func (c *Controller) dropInheritedIdentities(p globalPart) {
 		p.Identities = nil
 	}
 	p.Identities = slices.DeleteFunc(slices.Clone(p.Identities), func(id string) bool {
-		_, inNamespace := c.serviceAccountOf(p, id)
-		return !inNamespace && c.env.Naming.InheritsIn(c.cluster, p.Name, id)
+		_, inNamespace := g.serviceAccountOf(p, id)
+		return !inNamespace && g.naming.InheritsIn(g.objects.cluster, p.Name, id)
 	})
 }
 
 // serviceAccountOf returns the service account of an identity, and whether it is one of the Service's namespace.
-func (c *Controller) serviceAccountOf(p globalPart, id string) (account string, inNamespace bool) {
+func (g *globalExchange) serviceAccountOf(p globalPart, id string) (account string, inNamespace bool) {
 	_, account, _ = strings.CutLast(id, "/sa/")
-	return account, slices.Contains(c.identitiesOf(p, account), id)
-}
-
-// warn adds a warning about a Service that this pass has derived.
-func (c *Controller) warn(service *registry.Object, cause, effect string) {
-	stored, _ := c.derived.found.Load(service.Name)
-	earlier, _ := stored.([]finding)
-	c.derived.found.Store(service.Name, append(slices.Clip(earlier), warningOf(service, cause, effect)))
+	return account, slices.Contains(g.identitiesOf(p, account), id)
 }
 
 // exportOf returns what the other clusters get of a Service, or nil.
-func (c *Controller) exportOf(p globalPart) *global.Export {
+func (g *globalExchange) exportOf(p globalPart) *global.Export {
 	x := new(global.Export)
 	plaintext := false
 	for _, id := range p.Identities {
-		if account, inNamespace := c.serviceAccountOf(p, id); inNamespace {
+		if account, inNamespace := g.serviceAccountOf(p, id); inNamespace {
 			x.Accounts = append(x.Accounts, account)
 		}
 	}
 	// mixed is set if identities of other namespaces serve the Service too. Those are not exported.
 	mixed := len(x.Accounts) < len(p.Identities)
 	ofOtherNamespace := func(ip netip.Addr) bool {
-		holder, _ := c.derived.addresses.lookUp(p.service, ip)
-		return holder != nil && holder.Namespace != p.service.Namespace
+		owner, _ := g.services.addresses.lookUp(p.service, ip)
+		return owner != nil && owner.Namespace != p.service.Namespace
 	}
 	x.Accounts = collect.Distinct(x.Accounts)
+	scope := g.objects.settings.scopeOf(g.objects.cluster)
 	for _, port := range p.Ports {
 		for _, e := range port.Endpoints {
 			ip, err := netip.ParseAddr(e.Address)
 			switch {
-			case err != nil || e.NotReady || e.Cluster != c.scopeOf(c.cluster): // not a ready IP endpoint of this cluster
+			case err != nil || e.NotReady || e.Cluster != scope: // not a ready IP endpoint of this cluster
 			case e.MTLS && mixed && ofOtherNamespace(ip): // other clusters accept only the Accounts
 			case e.MTLS:
 				x.Endpoints = append(x.Endpoints, global.Endpoint{Port: port.Number, Target: netip.AddrPortFrom(ip, e.Port)})
@@ -123,15 +113,15 @@ func (c *Controller) exportOf(p globalPart) *global.Export {
 		}
 	}
 	if plaintext {
-		c.warn(p.service, "it is global, and has endpoints without mutual TLS", "other clusters do not get those")
+		g.services.warn(p.service, "it is global, and has endpoints without mutual TLS", "other clusters do not get those")
 	}
 	if n := len(x.Endpoints); n > global.MaxEndpoints {
 		x.Endpoints = evenSample(x.Endpoints, global.MaxEndpoints)
-		c.warn(p.service, fmt.Sprintf("it is global, and has %d endpoints", n),
+		g.services.warn(p.service, fmt.Sprintf("it is global, and has %d endpoints", n),
 			fmt.Sprintf("other clusters get %d of them", global.MaxEndpoints))
 	}
 	if err := global.Check(p.Name, x); err != nil {
-		c.warn(p.service, err.Error(), "other clusters get none of its endpoints")
+		g.services.warn(p.service, err.Error(), "other clusters get none of its endpoints")
 		return nil
 	}
 	if len(x.Accounts) == 0 {
@@ -153,32 +143,32 @@ func evenSample(all []global.Endpoint, n int) []global.Endpoint {
 }
 
 // identitiesOf returns the SPIFFE IDs of an account in a Service's namespace.
-func (c *Controller) identitiesOf(p globalPart, account string) []string {
-	return c.env.Naming.IdentitiesOf(p.service.Cluster, p.service.Namespace, account)
+func (g *globalExchange) identitiesOf(p globalPart, account string) []string {
+	return g.naming.IdentitiesOf(p.service.Cluster, p.service.Namespace, account)
 }
 
 // addRemote adds the other clusters' endpoints and identities to a destination. They count towards no budget, so that
 // they never close a Service. Instead, each cluster has an equal share of the room that the Service has left.
-func (c *Controller) addRemote(p globalPart) {
-	used := c.derived.budgets[p.service.Namespace].services[p.service.Name.Name].cost.encoded
-	for _, s := range c.global.others {
+func (g *globalExchange) addRemote(p globalPart) {
+	used := g.services.encodedCost(p.service.Name)
+	for _, s := range g.others {
 		x, ok := s.Accepted.Get(p.Name)
 		if !ok || len(x.Accounts) == 0 {
 			continue
 		}
 		var ids []string
 		for _, account := range x.Accounts {
-			ids = append(ids, c.identitiesOf(p, account)...)
+			ids = append(ids, g.identitiesOf(p, account)...)
 		}
 		names := len(p.Ports) * (len(strings.Join(ids, `","`)) + len(`"",`)) // a proxy has them once for each port
-		room := max((maxServiceBytes-used)/len(c.global.others)-names, 0) / (endpointBytes + len(s.Name))
+		room := max((maxServiceBytes-used)/len(g.others)-names, 0) / (endpointBytes + len(s.Name))
 		if room < len(x.Endpoints) {
-			c.warn(p.service, fmt.Sprintf("it has room for %d of the %d endpoints in cluster %s", room,
+			g.services.warn(p.service, fmt.Sprintf("it has room for %d of the %d endpoints in cluster %s", room,
 				len(x.Endpoints), s.Name), "proxies do not use the others")
 		}
 		if room > 0 {
 			p.Identities = collect.Distinct(slices.Concat(p.Identities, ids))
-			c.addRemoteEndpoints(p, s.Name, evenSample(x.Endpoints, room))
+			g.addRemoteEndpoints(p, s.Name, evenSample(x.Endpoints, room))
 		}
 	}
 	for i := range p.Ports {
@@ -188,13 +178,13 @@ func (c *Controller) addRemote(p globalPart) {
 
 // addRemoteEndpoints adds the endpoints that match a port and an address family of the local Service, unless a local
 // pod or Service has their address.
-func (c *Controller) addRemoteEndpoints(p globalPart, cluster string, all []global.Endpoint) {
+func (g *globalExchange) addRemoteEndpoints(p globalPart, cluster string, all []global.Endpoint) {
 	dialed := p.service.Value.(*registry.Service).Addresses
 	for _, e := range all {
 		ip := e.Target.Addr()
 		i := slices.IndexFunc(p.Ports, func(port mesh.Port) bool { return port.Number == e.Port })
 		sameFamily := len(dialed) == 0 || slices.ContainsFunc(dialed, func(a netip.Addr) bool { return a.Is4() == ip.Is4() })
-		if i >= 0 && sameFamily && len(c.registry.Holders(ip)) == 0 {
+		if i >= 0 && sameFamily && len(g.objects.registry.Holders(ip)) == 0 {
 			p.Ports[i].Remote = append(p.Ports[i].Remote,
 				mesh.Endpoint{Address: ip.String(), Port: e.Target.Port(), Cluster: cluster, MTLS: true})
 		}

@@ -31,19 +31,19 @@ type InjectionConfig struct {
 	Pod inject.Config `json:"pod"`
 }
 
-// injection is a validated InjectionConfig.
-type injection struct {
+// injectionSettings is a validated InjectionConfig.
+type injectionSettings struct {
 	listen, configuration string
 	cluster               clusters.Config
 	injector              *inject.Injector
 	others                []clusters.Config
 }
 
-func parseInjection(c *InjectionConfig, known *clusters.Clusters) (*injection, error) {
+func parseInjection(c *InjectionConfig, known *clusters.Clusters) (*injectionSettings, error) {
 	if c == nil {
 		return nil, nil
 	}
-	in := &injection{listen: c.Listen, configuration: cmp.Or(c.Configuration, "chancery-inject")}
+	in := &injectionSettings{listen: c.Listen, configuration: cmp.Or(c.Configuration, "chancery-inject")}
 	if c.Listen == "" {
 		return nil, errors.New("mesh.injection.listen is missing; set an address such as 0.0.0.0:9445")
 	}
@@ -66,29 +66,17 @@ func parseInjection(c *InjectionConfig, known *clusters.Clusters) (*injection, e
 	return in, config.CheckAddress("mesh.injection.listen", c.Listen)
 }
 
-// Injection returns the injection webhook, or nil if it is not configured.
-func (c *Controller) Injection() *webhook.Server {
-	if c == nil {
-		return nil
-	}
-	return c.injection
-}
-
-// open returns the webhook of the main cluster, with those of the other clusters in Others. It returns nil if in is
-// nil.
-func (in *injection) open(env webhook.Env, pods podwatch.Shared) (*webhook.Server, error) {
-	if in == nil {
-		return nil, nil
-	}
+// open returns the webhook of the main cluster, with those of the other clusters in Others.
+func (in *injectionSettings) open(env webhook.Env, pods podwatch.Shared) (*webhook.Server, error) {
 	s, err := in.openFor(env, pods, in.cluster, inject.Path)
 	if err != nil {
 		return nil, fmt.Errorf("mesh.injection: %w", err)
 	}
 	s.Others = map[string]*webhook.Server{}
 	for _, c := range in.others {
-		own := env
-		own.Logger = env.Logger.With("cluster", c.Name)
-		s.Others[c.Name], err = in.openFor(own, pods, c, inject.Path+"/"+url.PathEscape(c.Name))
+		ofCluster := env
+		ofCluster.Logger = env.Logger.With("cluster", c.Name)
+		s.Others[c.Name], err = in.openFor(ofCluster, pods, c, inject.Path+"/"+url.PathEscape(c.Name))
 		if err != nil {
 			return nil, fmt.Errorf("mesh.injection.otherClusters: %s: %w", c.Name, err)
 		}
@@ -97,16 +85,16 @@ func (in *injection) open(env webhook.Env, pods podwatch.Shared) (*webhook.Serve
 }
 
 // openFor returns the webhook of one cluster, which fits pods to that cluster's LimitRanges and quotas.
-func (in *injection) openFor(
+func (in *injectionSettings) openFor(
 	env webhook.Env, pods podwatch.Shared, cluster clusters.Config, path string,
 ) (*webhook.Server, error) {
-	view, err := pods.API(cluster.Name, cluster.Kubeconfig)
+	api, err := pods.API(cluster.Name, cluster.Kubeconfig)
 	if err != nil {
 		return nil, err
 	}
 	injector := *in.injector
-	injector.ReadConstraints(view)
-	bundle := webhook.NewBundle(view, webhook.Configuration{
+	injector.ReadConstraints(api)
+	bundle := webhook.NewBundle(api, webhook.Configuration{
 		Kind: "MutatingWebhookConfiguration", Name: in.configuration,
 		Manifest: "the chart's injection.yaml", RBAC: "the chart's rbac.yaml",
 	})

@@ -2,6 +2,7 @@ package control
 
 import (
 	"context"
+	"log/slog"
 	"time"
 
 	"github.com/chancery-project/chancery/internal/task"
@@ -14,38 +15,44 @@ const (
 	saveInterval = time.Second
 )
 
-// goodFile holds the last valid objects, so that a restart does not drop a rule whose newest version is invalid.
-func (c *Controller) goodFile() *lastgood.File[registry.Saved] {
-	return &lastgood.File[registry.Saved]{
-		Path: c.env.GoodFile, FormatKey: "format", MaxBytes: maxGoodBytes, Report: true, Logger: c.env.Logger,
+// savedObjects keeps the last valid objects in a file, so that a restart does not drop a rule whose newest version is
+// invalid.
+type savedObjects struct {
+	registry *registry.Registry
+	file     *lastgood.File[registry.Saved]
+}
+
+func newSavedObjects(r *registry.Registry, path string, logger *slog.Logger) *savedObjects {
+	return &savedObjects{r, &lastgood.File[registry.Saved]{
+		Path: path, FormatKey: "format", MaxBytes: maxGoodBytes, Report: true, Logger: logger,
 		Contents: "the mesh's last valid objects", Loss: "invalid ones will close their targets",
-	}
+	}}
 }
 
 // restore loads the last valid objects into the registry, before the sources start.
-func (c *Controller) restore() {
+func (s *savedObjects) restore() (loaded bool) {
 	var all []registry.Saved
-	loaded := c.goodFile().Load(func(s registry.Saved) {
-		if c.registry.Restorable(s) {
-			all = append(all, s)
+	loaded = s.file.Load(func(o registry.Saved) {
+		if s.registry.Restorable(o) {
+			all = append(all, o)
 		}
 	})
 	if loaded {
-		c.registry.Restore(all)
-		c.restored.Store(true)
+		s.registry.Restore(all)
 	}
+	return loaded
 }
 
 // save keeps the file current from when every source has synced, until ctx is canceled.
-func (c *Controller) save(ctx context.Context, w *registry.Watch) error {
+func (s *savedObjects) save(ctx context.Context, w *registry.Watch) error {
 	first := true
 	changed := func() bool {
-		if !c.registry.Synced() {
+		if !s.registry.Synced() {
 			return false
 		}
-		changed := w.Take().Has(c.registry.Persistent()...) || first
+		changed := w.Take().Has(s.registry.Persistent()...) || first
 		first = false
 		return changed
 	}
-	return c.goodFile().Keep(ctx, task.Loop{Every: saveInterval, Delayed: true}, changed, c.registry.Save)
+	return s.file.Keep(ctx, task.Loop{Every: saveInterval, Delayed: true}, changed, s.registry.Save)
 }

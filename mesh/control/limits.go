@@ -13,6 +13,7 @@ import (
 	"github.com/chancery-project/chancery/internal/limits"
 	"github.com/chancery-project/chancery/internal/quota"
 	"github.com/chancery-project/chancery/mesh"
+	"github.com/chancery-project/chancery/mesh/destinationrule"
 	"github.com/chancery-project/chancery/mesh/registry"
 )
 
@@ -71,12 +72,12 @@ type account struct {
 }
 
 // accountOf computes a Service's cost without building its destination. It returns nil if there is none.
-func (c *Controller) accountOf(in *input) *account {
+func accountOf(in *serviceInput, s *Settings, index *destinationrule.Index) *account {
 	if len(in.instances) == 0 {
 		return nil
 	}
 	a := &account{created: in.instances[0].Created}
-	rules := c.derived.rules.Load().Cost(in.name)
+	rules := index.Cost(in.name)
 	identityBytes := collect.Sum(in.identities, func(id string) int { return len(id) + 4 })
 	// A proxy has the addresses of the files and of one cluster, so only the largest cluster counts.
 	fileClaims := 0
@@ -93,20 +94,20 @@ func (c *Controller) accountOf(in *input) *account {
 		} else {
 			clusterClaims = max(clusterClaims, n)
 		}
-		endpoints += len(i.Ports) * (portBytes + len(i.Endpoints)*(endpointBytes+len(c.scopeOf(i.Cluster))))
+		endpoints += len(i.Ports) * (portBytes + len(i.Endpoints)*(endpointBytes+len(s.scopeOf(i.Cluster))))
 		for _, e := range i.Endpoints {
 			if node := nodeOf(i, e); node != "" {
 				endpoints += len(i.Ports) * (len(`,"node":""`) + len(node))
 			}
 		}
 	}
-	views := max(rules.Views, 1) // a node agent holds the resources of each
+	variants := max(rules.Variants, 1) // a node agent holds the resources of each
 	a.cost.claims = fileClaims + clusterClaims
-	a.cost.ports = len(ports) * views
+	a.cost.ports = len(ports) * variants
 	a.cost.encoded = endpoints + identityBytes + rules.Bytes
-	// An agent holds the JSON, the endpoints once for each view, and the identities and TLS settings once for each
+	// An agent holds the JSON, the endpoints once for each variant, and the identities and TLS settings once for each
 	// Envoy cluster.
-	a.cost.derived = rules.Bytes + identityBytes + endpoints*views + a.cost.ports*(identityBytes+rules.Largest) +
+	a.cost.derived = rules.Bytes + identityBytes + endpoints*variants + a.cost.ports*(identityBytes+rules.Largest) +
 		a.cost.claims*claimBytes
 	return a
 }
@@ -195,58 +196,7 @@ func (b *budget) assign() (changed []string) {
 	return changed
 }
 
-// buildClosed completes the destination of a Service that is over a limit. It must stay in the table, or connections to
-// its addresses would pass through as plaintext. It keeps as many ports and endpoints as its allowance has claims, and
-// blocks its addresses if it loses any.
-func (c *Controller) buildClosed(d *mesh.Destination, in *input, a allowance) {
-	var kept []registry.Instance
-	for _, full := range in.instances {
-		i := full
-		service := *full.Service
-		claimsEach := max(len(full.Addresses), 1)
-		service.Ports = service.Ports[:min(len(service.Ports), a.claims/claimsEach)]
-		i.Service = &service
-		i.Endpoints = nil
-		if in.headless && len(service.Ports) > 0 {
-			i.Endpoints = full.Endpoints[:min(len(full.Endpoints), a.claims/len(service.Ports)-claimsEach)]
-		}
-		kept = append(kept, i)
-		if len(i.Ports) < len(full.Ports) || (in.headless && len(i.Endpoints) < len(full.Endpoints)) {
-			cluster := c.scopeOf(i.Cluster)
-			d.Blocked = collect.Put(d.Blocked, cluster, append(d.Blocked[cluster], c.ownedAddresses(in, full)...))
-		}
-	}
-	c.addInstances(d, in, kept)
-	for i := range d.Ports {
-		d.Ports[i].TLS = mesh.ClosedTLS()
-	}
-	f := findingOf(in.instances[0].Object, a.closed, serviceClosed)
-	f.closed = true
-	in.found = append(in.found, f)
-}
-
-// closeEncoded returns the closed form of a destination that no Sync update could hold, and reports it. The limits
-// above keep those of Services smaller.
-func (c *Controller) closeEncoded(d *mesh.Destination, size int) *mesh.Resource {
-	c.derived.unsent.Store(d.Name, fmt.Sprintf("it has %d bytes; the limit is %d", size, maxEncodedBytes))
-	out := &mesh.Destination{
-		Name: d.Name, Hosts: d.Hosts, Addresses: d.Addresses, Yields: d.Yields, Headless: d.Headless,
-		LocalAddresses: d.LocalAddresses,
-	}
-	if x := d.External; x != nil {
-		out.External = &mesh.External{TrustDomain: x.TrustDomain, ByAddress: x.ByAddress}
-	}
-	for _, p := range d.Ports[:min(len(d.Ports), maxClosedPorts)] {
-		p.TLS = mesh.ClosedTLS()
-		if !d.Headless {
-			p.Endpoints = nil
-		}
-		out.Ports = append(out.Ports, p)
-	}
-	return &mesh.Resource{Destination: out}
-}
-
-// budgetUsage is the usage of each namespace, for readers other than publish.
+// budgetUsage is the usage of each namespace, for readers outside the passes.
 type budgetUsage struct {
 	namespace, largestService quota.Quota[string]
 }

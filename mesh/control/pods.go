@@ -7,10 +7,13 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/chancery-project/chancery/bundle/namingserver"
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/mesh"
 	"github.com/chancery-project/chancery/mesh/registry"
 	"github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/policy/percluster"
+	"github.com/chancery-project/chancery/trust"
 )
 
 // These limits keep a pod's resource under 1 KiB, so a namespace's quota of pods also bounds what agents hold.
@@ -21,58 +24,64 @@ const (
 	maxTCPPorts = 32
 )
 
-// podPass derives the resources of pods in one pass of publish.
-type podPass struct {
-	*Controller
-	next map[string]*mesh.Resource // has the pass's destinations
-	ids  map[[3]string][]string    // by cluster, namespace and service account
+// podDeriver derives the resources of pods, by which clients reach a pod's IP with mTLS. Only the goroutine of the
+// passes uses it.
+type podDeriver struct {
+	settings    *Settings
+	objects     *clusterObjects
+	table       *table // has the results of the earlier passes
+	naming      *namingserver.Controller
+	policies    *percluster.Attachers       // nil if policies are not configured
+	declaresTCP func(namespace string) bool // see serviceDeriver.declaresTCP
 
+	domains  []trust.Domain // the trust domains of the pods' identities
+	networks []netip.Prefix // see reserve
+}
+
+// podPass holds what a podDeriver caches during one pass.
+type podPass struct {
+	*podDeriver
+	next    update                           // has the pass's destinations
+	ids     map[[3]string][]string           // by cluster, namespace and service account
 	decoded map[registry.Name]*mesh.Resource // see published
 }
 
-// derivePods adds the pods at the dirty addresses to an update, or all. A removed one is nil. An address belongs to the
+// derive adds the pods at the dirty addresses to an update, or all. A removed one is nil. An address belongs to the
 // pod that the cluster has assigned it to, so no Service or EndpointSlice has a say in its identity or transport.
-func (c *Controller) derivePods(dirty map[netip.Addr]bool, all bool, next map[string]*mesh.Resource) {
-	if domains := c.env.Naming.Domains(); !slices.Equal(domains, c.derived.domains) {
-		c.derived.domains = domains
+func (d *podDeriver) derive(dirty map[netip.Addr]bool, all bool, next update) {
+	if domains := d.naming.Domains(); !slices.Equal(domains, d.domains) {
+		d.domains = domains
 		all = true
 	}
 	if all {
-		for _, ip := range c.registry.Addresses() {
+		for _, ip := range d.objects.registry.Addresses() {
 			dirty[ip] = true
 		}
 	} else {
 		// A pod's resource lists its TCP ports, so it depends on the protocols that its Services declare.
 		for name, r := range next {
-			if namespace, _, _ := strings.Cut(name, "/"); c.declaresTCP(namespace) || c.table.mayDeclareTCP(name) {
-				current, _ := c.table.Get(name)
+			if namespace, _, _ := strings.Cut(name, "/"); d.declaresTCP(namespace) || d.table.mayDeclareTCP(name) {
+				current, _ := d.table.Get(name)
 				markRedeclared(current, r, dirty)
 			}
 		}
 	}
-	scopes := collect.Set(c.registry.Clusters(), c.scopeOf)
-	p := podPass{c, next, map[[3]string][]string{}, map[registry.Name]*mesh.Resource{}}
+	scopes := collect.Set(d.objects.registry.Clusters(), d.settings.scopeOf)
+	p := podPass{d, next, map[[3]string][]string{}, map[registry.Name]*mesh.Resource{}}
 	for ip := range dirty {
 		for scope := range scopes {
 			at := mesh.PodAddress{Cluster: scope, IP: ip}
-			o := p.holder(at)
-			reserved := o != nil && c.reserve(ip)
+			o := p.owner(at)
+			reserved := o != nil && d.reserve(ip)
 			if o != nil && o.Kind == registry.Pods && o.Labels[mesh.ProxyLabel] == mesh.ProxyLabelValue {
 				next[at.Key()] = &mesh.Resource{Pod: p.pod(o, at)}
 			} else if reserved {
 				next[at.Key()] = &mesh.Resource{Reserved: true}
-			} else if c.table.Has(at.Key()) {
+			} else if d.table.Has(at.Key()) {
 				next[at.Key()] = nil
 			}
 		}
 	}
-}
-
-// declaresTCP reports whether a Service of a namespace declares a port as TCP. Only then do the namespace's pods depend
-// on its destinations, which are costly to decode.
-func (c *Controller) declaresTCP(namespace string) bool {
-	b := c.derived.budgets[namespace]
-	return b != nil && b.tcp > 0
 }
 
 // markRedeclared marks the addresses of the endpoints whose declared protocol differs between two versions of a
@@ -106,26 +115,26 @@ func markRedeclared(before, after *mesh.Resource, dirty map[netip.Addr]bool) {
 
 // reserve adds the network of a pod's or Service's address to mesh.Settings, and reports whether any entry could open
 // the address. No network is removed, because each change drains the TLS connections to wildcard hosts.
-func (c *Controller) reserve(ip netip.Addr) bool {
-	if !c.settings.entriesMayOpen() {
+func (d *podDeriver) reserve(ip netip.Addr) bool {
+	if !d.settings.entriesMayOpen() {
 		return false
 	}
-	if slices.ContainsFunc(c.settings.networks, func(listed netip.Prefix) bool { return listed.Contains(ip) }) {
+	if slices.ContainsFunc(d.settings.networks, func(listed netip.Prefix) bool { return listed.Contains(ip) }) {
 		return true
 	}
 	network := netip.PrefixFrom(ip, min(ip.BitLen()/2, 48)).Masked() // /16 for IPv4, /48 for IPv6
-	if i, known := slices.BinarySearchFunc(c.derived.networks, network, netip.Prefix.Compare); !known {
-		c.derived.networks = slices.Insert(c.derived.networks, i, network)
+	if i, known := slices.BinarySearchFunc(d.networks, network, netip.Prefix.Compare); !known {
+		d.networks = slices.Insert(d.networks, i, network)
 	}
 	return true
 }
 
-// holder returns the pod or Service that has an address, or nil. Pods on the host network have no address of their own.
-func (p podPass) holder(at mesh.PodAddress) *registry.Object {
+// owner returns the pod or Service that has an address, or nil. Pods on the host network have no address of their own.
+func (p podPass) owner(at mesh.PodAddress) *registry.Object {
 	var best *registry.Object
-	for _, o := range p.registry.Holders(at.IP) {
+	for _, o := range p.objects.registry.Holders(at.IP) {
 		pod, _ := o.Value.(*registry.Pod)
-		owns := p.scopeOf(o.Cluster) == at.Cluster && (pod == nil || !pod.HostNetwork)
+		owns := p.settings.scopeOf(o.Cluster) == at.Cluster && (pod == nil || !pod.HostNetwork)
 		if owns && (best == nil || compareOwners(o, best) < 0) {
 			best = o
 		}
@@ -139,13 +148,13 @@ func (p podPass) pod(o *registry.Object, at mesh.PodAddress) *mesh.Pod {
 	pod := o.Value.(*registry.Pod)
 	account := [3]string{o.Cluster, o.Namespace, pod.Account}
 	if p.ids[account] == nil {
-		p.ids[account] = p.env.Naming.IdentitiesOf(o.Cluster, o.Namespace, pod.Account)
+		p.ids[account] = p.naming.IdentitiesOf(o.Cluster, o.Namespace, pod.Account)
 	}
 	out := &mesh.Pod{Identities: p.ids[account], TCP: p.tcpPorts(o, at)}
 	var modes policy.PeerModes
-	if p.env.Policies != nil {
-		modes = p.env.Policies.Peer(policy.Workload{
-			Cluster: cmp.Or(p.cluster, o.Cluster), Namespace: o.Namespace, Labels: o.Labels,
+	if p.policies != nil {
+		modes = p.policies.Peer(policy.Workload{
+			Cluster: cmp.Or(p.objects.cluster, o.Cluster), Namespace: o.Namespace, Labels: o.Labels,
 		})
 	}
 	var secure, plain []uint16
@@ -187,7 +196,7 @@ func (p podPass) tcpPorts(o *registry.Object, at mesh.PodAddress) []uint16 {
 	compare := func(x, y mesh.Endpoint) int {
 		return cmp.Or(strings.Compare(x.Cluster, y.Cluster), strings.Compare(x.Address, y.Address))
 	}
-	for _, service := range p.registry.ServicesOf(o.Key) {
+	for _, service := range p.objects.registry.ServicesOf(o.Key) {
 		r, changed := p.next[service.String()]
 		if !changed {
 			r = p.published(service)

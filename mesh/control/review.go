@@ -4,7 +4,6 @@ import (
 	"slices"
 
 	"github.com/chancery-project/chancery/internal/collect"
-	"github.com/chancery-project/chancery/mesh"
 	"github.com/chancery-project/chancery/mesh/destinationrule"
 	"github.com/chancery-project/chancery/mesh/registry"
 	"github.com/chancery-project/chancery/policy"
@@ -35,29 +34,27 @@ func Review(config Config, closedBy string, objects []*registry.Object) []Remark
 	return review(s, s.closedBy(closedBy), r, r.List)
 }
 
-// review derives the entries and rules that list returns with a temporary Controller, and returns its findings and
-// notes.
+// review derives the entries and rules that list returns, and returns the findings and notes about them.
 func review(
 	s *Settings, closedBy string, r *registry.Registry, list func(*registry.Kind) []*registry.Object,
 ) (all []Remark) {
-	c := &Controller{settings: s, registry: r}
-	rules := c.indexRules(list(destinationrule.Kind))
-	c.derived.rules.Store(rules)
-	x := c.deriveOutside(list, closedBy, nil, map[string]*mesh.Resource{})
+	rules := s.indexRules(list(destinationrule.Kind))
+	objects := &clusterObjects{settings: s, registry: r, allClusters: r}
+	x := planEgress(objects, egressInput{list: list, rules: rules, closedBy: closedBy}, update{})
 	for i, f := range slices.Concat(x.notes, x.found, ruleFindings(rules.Problems)) {
 		all = append(all, Remark{f.Key, f.source, f.cause + "; " + f.effect, f.closed || f.harmful, i < len(x.notes)})
 	}
 	return all
 }
 
-// Admit returns the warnings for a valid entry, Sidecar or rule that is about to be stored, including those that it
-// causes for the other objects of its namespace. c may be nil.
-func (c *Controller) Admit(o *registry.Object) (warnings []policy.Problem) {
+// admissionWarnings returns the warnings for a valid entry, Sidecar or rule that is about to be stored in a cluster,
+// including those that it causes for the other objects of its namespace. See Settings.closedBy for closedBy.
+func admissionWarnings(c *clusterObjects, closedBy string, o *registry.Object) (warnings []policy.Problem) {
 	reviewed := []*registry.Kind{registry.ServiceEntries, registry.Sidecars, destinationrule.Kind}
-	if c == nil || !slices.Contains(reviewed, o.Kind) {
+	if !slices.Contains(reviewed, o.Kind) {
 		return nil
 	}
-	r := c.viewOf(o.Cluster).registry
+	r := c.registry
 	others := func(kind *registry.Kind) []*registry.Object {
 		return slices.DeleteFunc(r.List(kind), func(x *registry.Object) bool {
 			return x.Key == o.Key || (x.Namespace != o.Namespace && x.Namespace != c.settings.config.RootNamespace)
@@ -70,7 +67,6 @@ func (c *Controller) Admit(o *registry.Object) (warnings []policy.Problem) {
 		return others(kind)
 	}
 	// Only the remarks that the new object causes are warnings.
-	closedBy := c.closedBy()
 	known := collect.Set(review(c.settings, closedBy, r, others), func(remark Remark) Remark { return remark })
 	for _, remark := range review(c.settings, closedBy, r, withObject) {
 		p := policy.Problem{Message: remark.Message}

@@ -1,50 +1,73 @@
 package control
 
 import (
-	"cmp"
 	"context"
+	"encoding/json"
 	"fmt"
 	"slices"
 
+	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/chancery-project/chancery/admin/access"
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/health"
-	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/health/enforcement"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/mesh"
 	"github.com/chancery-project/chancery/mesh/registry"
-	"github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/mesh/wds"
 )
 
 // Limits on what a status lists about objects.
 const maxInvalid, maxWarnings = 1000, 200
 
-// Service implements chancery.v1.Mesh with the methods of a Controller, which may be nil.
-type Service struct {
-	*Controller
+// Status is the admin service chancery.v1.Mesh, and reports the mesh's health.
+type Status struct {
 	chanceryv1.UnsafeMeshServer
-}
-
-// admit checks that the mesh is configured, and authorizes an admin call.
-func (c *Controller) admit(ctx context.Context) error {
-	if c == nil {
-		return status.Error(codes.FailedPrecondition, "the mesh is not enabled: the server's config has no `mesh`")
-	}
-	_, err := c.env.ActorOf(ctx)
-	return err
+	actorOf    access.ActorFunc
+	publishers *Publishers
+	findings   *Findings
+	failures   *failureSources
+	global     *globalGroup
+	ztunnels   *Ztunnels // nil without mesh.ztunnel
 }
 
 // GetMeshStatus describes the registry.
-func (c *Controller) GetMeshStatus(
+func (s *Status) GetMeshStatus(
 	ctx context.Context, _ *chanceryv1.GetMeshStatusRequest,
 ) (*chanceryv1.GetMeshStatusResponse, error) {
-	if err := c.admit(ctx); err != nil {
+	if _, err := s.actorOf(ctx); err != nil {
 		return nil, err
 	}
-	resp := &chanceryv1.GetMeshStatusResponse{Passthrough: c.passthrough(), SourceErrors: c.failures(0)}
-	ambient := c.ambientAddresses()
+	meshWide := s.publishers.meshWide
+	resp := &chanceryv1.GetMeshStatusResponse{Passthrough: meshWide.closedBy() == "", SourceErrors: s.failures.list(0)}
+	countDestinations(s.publishers, resp)
+	if meshWide.policies == nil {
+		resp.Warnings = append(resp.Warnings,
+			"the config has no `policy`, so Envoy proxies wait for policies and stay unready")
+	}
+	if s.ztunnels != nil && resp.Synced {
+		resp.Warnings = append(resp.Warnings, s.ztunnels.warnings(ctx)...)
+	}
+	resp.Warnings = append(resp.Warnings, s.findings.coverage.current().warnings()...)
+	if files := s.findings.files; files != nil {
+		resp.Warnings = append(resp.Warnings, files.watcher.Warnings()...)
+	}
+	resp.Warnings = append(resp.Warnings, meshWide.kuma.warnings(meshWide.anyPassthrough())...)
+	resp.Warnings = append(resp.Warnings, s.findings.warnings()...)
+	s.global.addToStatus(resp)
+	faulty := s.findings.faulty()
+	resp.Invalid = fairShare(faulty, maxInvalid, (*chanceryv1.InvalidMeshObject).GetNamespace)
+	resp.InvalidOmitted = uint32(len(faulty) - len(resp.Invalid))
+	return resp, nil
+}
+
+// countDestinations adds the numbers of published Services and endpoints to a status. Until the mesh-wide table is
+// published, it counts those of the clusters that have synced.
+func countDestinations(ps *Publishers, resp *chanceryv1.GetMeshStatusResponse) {
+	ambient := ambientAddresses(ps.meshWide.objects)
 	services := map[string]bool{}
 	count := func(d *mesh.Destination) {
 		if d.Outside != nil || d.IsPods() {
@@ -60,121 +83,114 @@ func (c *Controller) GetMeshStatus(
 			}
 		}
 	}
-	resp.Synced = c.table.eachDestination(count)
+	resp.Synced = ps.meshWide.table.eachDestination(count)
 	if !resp.Synced {
-		for _, v := range c.views {
-			if v.table.eachDestination(count) {
+		for _, p := range ps.perCluster {
+			if p.table.eachDestination(count) {
 				resp.Synced = true
 			} else {
-				resp.Warnings = append(resp.Warnings, "the proxies of cluster "+v.cluster+" get nothing from this replica")
+				resp.Warnings = append(resp.Warnings,
+					"the proxies of cluster "+p.objects.cluster+" get nothing from this replica")
 			}
 		}
 	}
 	resp.Services = uint32(len(services))
-	if c.env.Policies == nil {
-		resp.Warnings = append(resp.Warnings,
-			"the config has no `policy`, so Envoy proxies wait for policies and stay unready")
-	}
-	c.addAmbient(ctx, resp)
-	resp.Warnings = append(resp.Warnings, c.covered().warnings()...)
-	resp.Warnings = append(resp.Warnings, c.files.Warnings()...)
-	resp.Warnings = append(resp.Warnings, c.kumaWarnings()...)
-	resp.Warnings = append(resp.Warnings, c.warnings()...)
-	c.addGlobal(resp)
-	faulty := c.faulty()
-	resp.Invalid = fairShare(faulty, maxInvalid, (*chanceryv1.InvalidMeshObject).GetNamespace)
-	resp.InvalidOmitted = uint32(len(faulty) - len(resp.Invalid))
-	return resp, nil
 }
 
-// faulty returns the objects that are invalid, then those that are over a limit or in conflict.
-func (c *Controller) faulty() (all []*chanceryv1.InvalidMeshObject) {
-	add := func(key registry.Key, source string) *chanceryv1.InvalidMeshObject {
-		all = append(all, &chanceryv1.InvalidMeshObject{
-			Kind: key.Kind.Kind, Namespace: key.Namespace, Name: key.Name.Name,
-			Source: cmp.Or(source, "cluster "+key.Cluster),
-		})
-		return all[len(all)-1]
-	}
-	for _, s := range c.registry.Invalid() {
-		o := add(s.Key, s.Source)
-		o.LastGood = s.LastGood
-		o.Closed = s.Closed
-		o.Errors = collect.Map(s.Errors, policy.Problem.String)
-	}
-	for _, f := range c.findings() {
-		// An entry that does not fit or is in conflict here still works for the proxies that istiod configures.
-		if !f.warning && !(f.Kind == registry.ServiceEntries && c.leftToIstio(f)) {
-			o := add(f.Key, f.source)
-			o.Errors = []string{f.cause}
-			o.Effect = f.effect
-			o.Closed = f.closed
-		}
-	}
-	return all
-}
+// podAddress is an address within the scope of a cluster.
+type podAddress struct{ cluster, address string }
 
-// warnings describes what valid objects ask for and do not get.
-func (c *Controller) warnings() (lines []string) {
-	type warning struct {
-		registry.Key
-		text string
-	}
-	var all []warning
-	for _, f := range c.findings(c.covered().findings...) {
-		if f.warning {
-			all = append(all, warning{f.Key, f.cause + "; " + f.effect})
-		}
-	}
-	for _, kind := range c.registry.Kinds() {
-		for _, o := range c.registry.List(kind) {
-			for _, p := range o.Warnings {
-				all = append(all, warning{o.Key, p.String()})
+// ambientAddresses returns the addresses of the pods that ztunnel reaches with mTLS.
+func ambientAddresses(c *clusterObjects) map[podAddress]bool {
+	ambient := map[podAddress]bool{}
+	for o := range c.registry.AllPods() {
+		for _, a := range o.Value.(*registry.Pod).Addresses {
+			if wds.UsesHBONE(o) {
+				ambient[podAddress{c.settings.scopeOf(o.Cluster), a.String()}] = true
 			}
 		}
 	}
-	for _, w := range fairShare(all, maxWarnings, func(w warning) string { return w.Namespace }) {
-		lines = append(lines, fmt.Sprintf("%s %s: %s", w.Kind.Kind, w.Name, w.text))
-	}
-	if more := len(all) - len(lines); more > 0 {
-		lines = append(lines, "and "+text.Count(more, "more warning")+" about objects")
-	}
-	return lines
+	return ambient
 }
 
-// fairShare returns up to limit items in their order. Namespaces take turns, so that none can hide another's items.
-func fairShare[T any](all []T, limit int, namespace func(T) string) []T {
-	turn := make([]int, len(all)) // each item's position among those of its namespace
-	order := make([]int, len(all))
-	seen := map[string]int{}
-	for i, item := range all {
-		turn[i] = seen[namespace(item)]
-		order[i] = i
-		seen[namespace(item)]++
+// GetExternalServices describes who may reach each external service.
+func (s *Status) GetExternalServices(
+	ctx context.Context, _ *chanceryv1.GetExternalServicesRequest,
+) (*chanceryv1.GetExternalServicesResponse, error) {
+	if _, err := s.actorOf(ctx); err != nil {
+		return nil, err
 	}
-	slices.SortStableFunc(order, func(i, j int) int { return turn[i] - turn[j] })
-	order = order[:min(len(order), limit)]
-	slices.Sort(order)
-	return collect.Map(order, func(i int) T { return all[i] })
+	meshWide := s.publishers.meshWide
+	m := meshWide.kuma.compiled.Load()
+	if !meshWide.settings.config.Kuma.On() {
+		return nil, status.Error(codes.FailedPrecondition, "mesh.kuma.mode is off; set it to report or enforce")
+	} else if m == nil {
+		return nil, status.Error(codes.FailedPrecondition, "the registry has not synced; see `chancery mesh status`")
+	}
+	report := m.Status(meshWide.kuma.workloads(), meshWide.anyPassthrough())
+	report.Exceptions = s.findings.coverage.current().permissions
+	report.Enforced = report.Enforced && len(report.Exceptions.Where(enforcement.Verdict.Gap)) == 0
+	data, err := json.Marshal(report)
+	return &chanceryv1.GetExternalServicesResponse{Status: data}, err
 }
 
-// Problems is the health check of the sources, the objects and the calls between clusters. c may be nil.
-func (c *Controller) Problems() []health.Finding {
-	if c == nil {
-		return nil
+// ExplainRoute returns what a pod's ztunnel does with its connections to a destination.
+func (s *Status) ExplainRoute(
+	ctx context.Context, q *chanceryv1.ExplainRouteRequest,
+) (*chanceryv1.ExplainRouteResponse, error) {
+	if _, err := s.actorOf(ctx); err != nil {
+		return nil, err
 	}
-	all := c.failures(health.Grace("mesh.failing"))
-	if faulty := c.faulty(); len(faulty) > 0 {
+	if s.ztunnels == nil {
+		return nil, status.Error(codes.FailedPrecondition, "ztunnel is not served: the config has no `mesh.ztunnel`")
+	}
+	result, err := s.ztunnels.server.Explain(ctx, q.GetFrom(), q.GetTo())
+	if err != nil {
+		return nil, err
+	}
+	resp := &chanceryv1.ExplainRouteResponse{Steps: result.Steps}
+	for _, h := range result.Hops {
+		resp.Hops = append(resp.Hops, &chanceryv1.RouteHop{
+			Share: h.Share, Error: h.Error, Workload: h.Workload.GetUid(), Cluster: h.Workload.GetClusterId(),
+			Waypoint: h.Waypoint, Protocol: h.Protocol, Address: h.Address, Authority: h.Authority,
+			Identities: h.Identities,
+		})
+	}
+	return resp, nil
+}
+
+// Problems is the health check of the sources, the objects and the calls between clusters.
+func (s *Status) Problems() []health.Finding {
+	all := s.failures.list(health.Grace("mesh.failing"))
+	if faulty := s.findings.faulty(); len(faulty) > 0 {
 		o := faulty[0]
 		all = append(all, fmt.Sprintf("%s, such as %s %s: %s", text.Count(len(faulty), "invalid object"), o.Kind,
 			registry.Name{Namespace: o.Namespace, Name: o.Name}, o.Errors[0]))
 	}
-	overlaps, unreachable, ignored := c.GlobalProblems(health.Grace("mesh.peer-unreachable"))
+	overlaps, unreachable, ignored := s.global.problems(health.Grace("mesh.peer-unreachable"))
+	current := append(s.failures.list(0), s.global.unreachablePeers(0)...)
 	return slices.Concat(
-		health.RetryingExcept(append(c.failures(0), c.unreachablePeers(0)...), slices.Concat(all, unreachable)),
+		health.RetryingExcept(current, slices.Concat(all, unreachable)),
 		health.Warn("mesh.failing", "service registry", "is incomplete or stale", all...),
-		health.Warn("mesh.ineffective", "mesh objects", "do not have the effect that they ask for", c.ineffective()...),
+		health.Warn("mesh.ineffective", "mesh objects", "do not have the effect that they ask for",
+			s.findings.ineffective()...),
 		health.Warn("mesh.overlap", "pod networks", "overlap", overlaps...),
 		health.Warn("mesh.peer-unreachable", "remote endpoints", "may be stale", unreachable...),
 		health.Warn("mesh.export-ignored", "global Services", "lack endpoints", ignored...))
+}
+
+func (s *Status) registerGauges(reg prometheus.Registerer) {
+	gauge := func(name, help string, count func() int) {
+		opts := prometheus.GaugeOpts{Name: name, Help: help}
+		reg.MustRegister(prometheus.NewGaugeFunc(opts, func() float64 { return float64(count()) }))
+	}
+	gauge("chancery_mesh_invalid_objects",
+		"Objects of the service registry that are invalid, over a limit or in conflict.",
+		func() int { return len(s.findings.faulty()) })
+	gauge("chancery_mesh_failing",
+		"Failures of the service registry's sources and of the injection webhook, as in `chancery mesh status`.",
+		func() int { return len(s.failures.list(0)) })
+	gauge("chancery_mesh_peers_unreachable",
+		"Clusters of other CAs in `mesh.global` whose changes do not reach this replica.",
+		func() int { return len(s.global.unreachablePeers(0)) })
 }

@@ -3,10 +3,15 @@ package control
 import (
 	"bytes"
 	"encoding/json"
+	"fmt"
+	"sync"
 
 	"github.com/chancery-project/chancery/internal/notify"
 	"github.com/chancery-project/chancery/mesh"
 )
+
+// update holds the resources that one pass has derived, by key. A nil resource is removed.
+type update map[string]*mesh.Resource
 
 // maxSharedPods bounds the distinct values of pods that a table remembers for sharing.
 const maxSharedPods = 30_000
@@ -14,7 +19,8 @@ const maxSharedPods = 30_000
 // table holds the published resources. It keeps only the JSON that agents get, which is a third of their size.
 type table struct {
 	encoded notify.Table[[]byte]
-	pods    map[string][]byte // interns the JSON of pods; owned by publish
+	pods    map[string][]byte // interns the JSON of pods; owned by apply
+	unsent  sync.Map          // a message by the name of each destination that closeEncoded replaced
 }
 
 // Has reports whether a resource is published.
@@ -67,12 +73,12 @@ func (t *table) sharedPod(data []byte) []byte {
 }
 
 // apply publishes the resources that differ from the current ones. A nil resource is removed.
-func (c *Controller) apply(next map[string]*mesh.Resource) error {
+func (t *table) apply(next update) error {
 	var removed []string
 	put := map[string][]byte{}
 	for key, r := range next {
-		c.derived.unsent.Delete(key)
-		current, published := c.table.encoded.Get(key)
+		t.unsent.Delete(key)
+		current, published := t.encoded.Get(key)
 		if r == nil {
 			if published {
 				removed = append(removed, key)
@@ -81,9 +87,9 @@ func (c *Controller) apply(next map[string]*mesh.Resource) error {
 		}
 		data, err := json.Marshal(r)
 		if r.Pod != nil {
-			data = c.table.sharedPod(data)
+			data = t.sharedPod(data)
 		} else if len(data) > maxEncodedBytes {
-			data, err = json.Marshal(c.closeEncoded(r.Destination, len(data)))
+			data, err = json.Marshal(t.closeEncoded(r.Destination, len(data)))
 		}
 		if err != nil {
 			return err
@@ -92,6 +98,30 @@ func (c *Controller) apply(next map[string]*mesh.Resource) error {
 			put[key] = data
 		}
 	}
-	c.table.encoded.Apply(put, removed)
+	t.encoded.Apply(put, removed)
 	return nil
 }
+
+// closeEncoded returns the closed form of a destination that no Sync update could hold, and reports it. The limits
+// of budgets keep those of Services smaller.
+func (t *table) closeEncoded(d *mesh.Destination, size int) *mesh.Resource {
+	t.unsent.Store(d.Name, fmt.Sprintf("it has %d bytes; the limit is %d", size, maxEncodedBytes))
+	out := &mesh.Destination{
+		Name: d.Name, Hosts: d.Hosts, Addresses: d.Addresses, Yields: d.Yields, Headless: d.Headless,
+		LocalAddresses: d.LocalAddresses,
+	}
+	if x := d.External; x != nil {
+		out.External = &mesh.External{TrustDomain: x.TrustDomain, ByAddress: x.ByAddress}
+	}
+	for _, p := range d.Ports[:min(len(d.Ports), maxClosedPorts)] {
+		p.TLS = mesh.ClosedTLS()
+		if !d.Headless {
+			p.Endpoints = nil
+		}
+		out.Ports = append(out.Ports, p)
+	}
+	return &mesh.Resource{Destination: out}
+}
+
+// published reports whether the first pass has completed. Every pass publishes the settings.
+func (t *table) published() bool { return t.Has(mesh.SettingsKey) }

@@ -8,18 +8,8 @@ import (
 	"github.com/chancery-project/chancery/mesh/registry"
 )
 
-const zoneLabel = "topology.kubernetes.io/zone"
-
-// zoneOf returns the zone of a node of the cluster whose proxies get the destinations, or "".
-func (c *Controller) zoneOf(node string) string {
-	if o := c.inCluster(c.cluster, registry.Nodes, registry.Name{Name: node}); o != nil {
-		return o.Labels[zoneLabel]
-	}
-	return ""
-}
-
 // deriveZones adds the zones of the changed nodes to an update, or all. Agents compare theirs with topology hints.
-func (c *Controller) deriveZones(changes registry.Changes, all bool, next map[string]*mesh.Resource) {
+func deriveZones(c *clusterObjects, changes registry.Changes, all bool, next update) {
 	derive := func(node string) {
 		var r *mesh.Resource
 		if zone := c.zoneOf(node); zone != "" {
@@ -41,7 +31,7 @@ func (c *Controller) deriveZones(changes registry.Changes, all bool, next map[st
 
 // limitHints marks a destination that has topology hints, or removes them if they are too large. They count towards no
 // budget, so that they never close a Service, and may at most double what its endpoints take.
-func limitHints(d *mesh.Destination, in *input, c cost) {
+func limitHints(d *mesh.Destination, in *serviceInput, c cost) {
 	size := 0
 	endpoints := 0
 	for _, p := range d.Ports {

@@ -63,8 +63,8 @@ type group struct {
 	// the root namespace.
 	own, exported         []mesh.Rule
 	ownSize, exportedSize int
-	// largest is the encoded size of the largest TLS settings, and views is the number of rules that have TLS settings.
-	largest, views int
+	// largest is the encoded size of the largest TLS settings, and variants counts the rules that have TLS settings.
+	largest, variants int
 	// withFiles are the exported rules that are closed because they name files.
 	withFiles []*registry.Object
 }
@@ -168,7 +168,7 @@ func (x *Index) expand(namespace string, g *group) {
 		private := r.private(namespace)
 		if anyTLS(&out, func(t mesh.TLS) bool { return t.Mode != mesh.Auto }) {
 			g.largest = max(g.largest, encodedSize(out.TLS)+encodedSize(out.Ports))
-			g.views++
+			g.variants++
 		}
 		out.Cluster = x.config.Scope(r.Cluster)
 		out.Namespaces = r.exportedTo(namespace)

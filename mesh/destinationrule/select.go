@@ -64,7 +64,7 @@ func (x *Index) Cost(service registry.Name) (c Cost) {
 	}
 	for _, g := range s.groups {
 		c.Largest = max(c.Largest, g.largest)
-		c.Variants += g.views
+		c.Variants += g.variants
 	}
 	c.Bytes = s.size
 	return c

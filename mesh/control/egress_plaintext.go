@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/quota"
 	"github.com/chancery-project/chancery/mesh"
 	"github.com/chancery-project/chancery/mesh/destinationrule"
@@ -28,8 +27,8 @@ const lookupBytes = 100
 // maxReported limits the findings and notes of one rule.
 const maxReported = 50
 
-// target is a host as its clients dial it.
-type target struct {
+// dialedHost is a host as its clients dial it.
+type dialedHost struct {
 	scope
 	host string // whose rules apply
 	// names are what HTTP clients send.
@@ -41,9 +40,9 @@ type target struct {
 	quiet bool
 }
 
-// refuser holds the state of refusePlaintext. Its budget and reported hide those of the outsideBuilder.
-type refuser struct {
-	*outsideBuilder
+// plaintextRefuser holds the state of refusePlaintext. Its budget and reported hide those of the egressBuilder.
+type plaintextRefuser struct {
+	*egressBuilder
 	budget      quota.Quota[scope]
 	full        map[scope]bool // the scopes that have exceeded the budget
 	reported    map[finding]bool
@@ -52,8 +51,8 @@ type refuser struct {
 
 // refusePlaintext publishes the refusals, first for the hosts of entries and then for those of rules. It must be called
 // after all entries were opened.
-func (b *outsideBuilder) refusePlaintext(entries []*registry.Object) {
-	r := refuser{
+func (b *egressBuilder) refusePlaintext(entries []*registry.Object) {
+	r := plaintextRefuser{
 		b, quota.Quota[scope]{Limit: maxRefusals}, map[scope]bool{}, map[finding]bool{}, map[*registry.Object]int{},
 	}
 	wildcards := map[opening][]registry.ServicePort{} // the ports of wildcard hosts, by an opening without a port
@@ -69,7 +68,7 @@ func (b *outsideBuilder) refusePlaintext(entries []*registry.Object) {
 				continue
 			}
 			for _, s := range r.scopesOf(o) {
-				r.refuse(o, target{scope: s, host: host, names: []string{host}, ports: e.Declared, addresses: e.Addresses})
+				r.refuse(o, dialedHost{scope: s, host: host, names: []string{host}, ports: e.Declared, addresses: e.Addresses})
 				if at := (opening{scope: s, host: host}); host[0] == '*' && len(wildcards[at]) < maxRefusals.Count {
 					wildcards[at] = append(wildcards[at], e.Declared...)
 				}
@@ -94,29 +93,17 @@ func isOutsideHost(host string) bool {
 	return registry.IsEntryHost(host)
 }
 
-// scopesOf returns the clients that an entry or a rule may affect.
-func (b *outsideBuilder) scopesOf(o *registry.Object) []scope {
-	namespaces := []string{o.Namespace}
-	if o.Namespace == b.c.settings.config.RootNamespace {
-		namespaces = []string{""}
-		if o.Kind == registry.ServiceEntries && outsideOf(o) != nil && outsideOf(o).ExportTo != nil {
-			namespaces = outsideOf(o).ExportTo
-		}
-	}
-	return collect.Map(namespaces, func(namespace string) scope { return scope{b.c.scopeOf(o.Cluster), namespace} })
-}
-
 // refuseFor refuses plaintext to the host of a rule. It does so on the ports of any wildcard entry or ExternalName
 // Service that has the host, on the ports that the rule lists, and on port 80.
-func (r *refuser) refuseFor(d destinationrule.Demand, wildcards map[opening][]registry.ServicePort) {
-	t := target{scope: r.scopesOf(d.Object)[0], host: d.Host, names: []string{d.Host}}
+func (r *plaintextRefuser) refuseFor(d destinationrule.Demand, wildcards map[opening][]registry.ServicePort) {
+	t := dialedHost{scope: r.scopesOf(d.Object)[0], host: d.Host, names: []string{d.Host}}
 	if s := d.Service; s.Name != "" {
 		service := r.externalNames[s]
 		if service == nil {
 			return
 		}
 		t.ports = slices.Clone(service.Ports)
-		t.names = r.c.namesOf(s)
+		t.names = r.settings.namesOf(s)
 	} else if !isOutsideHost(strings.ReplaceAll(d.Host, "_", "x")) || r.kumaHosts[d.Host] {
 		return
 	}
@@ -135,25 +122,14 @@ func (r *refuser) refuseFor(d destinationrule.Demand, wildcards map[opening][]re
 	r.refuse(d.Object, t)
 }
 
-// externalName returns the Service of type ExternalName that has a name, or nil.
-func (c *Controller) externalName(name registry.Name) *registry.Service {
-	for _, cluster := range c.registry.Clusters() {
-		o := c.registry.Get(registry.Key{Cluster: cluster, Kind: registry.Services, Name: name})
-		if o != nil && o.Value.(*registry.Service).External {
-			return o.Value.(*registry.Service)
-		}
-	}
-	return nil
-}
-
 func ruleOf(o *registry.Object) mesh.Rule { return o.Value.(*destinationrule.Spec).Rule }
 
 // refuse publishes the refusals that an object's target needs.
-func (r *refuser) refuse(by *registry.Object, t target) {
+func (r *plaintextRefuser) refuse(by *registry.Object, t dialedHost) {
 	if len(t.ports) == 0 || !r.afford(by, t.scope, quota.Cost{Bytes: lookupBytes + len(t.ports)}) {
 		return
 	}
-	rules, used, _ := r.c.derived.rules.Load().ForHost(t.host, t.namespace, len(t.ports)*len(t.names))
+	rules, used, _ := r.ruleIndex.ForHost(t.host, t.namespace, len(t.ports)*len(t.names))
 	if !r.afford(by, t.scope, quota.Cost{Bytes: len(t.ports) * (len(used) + len(t.addresses))}) {
 		return
 	}
@@ -189,7 +165,7 @@ func (r *refuser) refuse(by *registry.Object, t target) {
 }
 
 // isOpen reports whether the target's clients already get a destination that applies its rules.
-func (r *refuser) isOpen(t target, port uint16) bool {
+func (r *plaintextRefuser) isOpen(t dialedHost, port uint16) bool {
 	closed := func(host string) bool {
 		d := r.openedFor(opening{t.scope, host, port})
 		return d == nil || d.Outside.Resolved != "" // the client may resolve it to another address than its proxy
@@ -203,7 +179,7 @@ func (r *refuser) isOpen(t target, port uint16) bool {
 }
 
 // add publishes one refusal, and reports whether it fits.
-func (r *refuser) add(by *registry.Object, t target, name string, port uint16, rules []mesh.Rule) bool {
+func (r *plaintextRefuser) add(by *registry.Object, t dialedHost, name string, port uint16, rules []mesh.Rule) bool {
 	at := opening{t.scope, "tls-only:" + t.host + ":" + name, port}
 	if r.refused[at] != nil {
 		return true
@@ -232,8 +208,8 @@ func (r *refuser) add(by *registry.Object, t target, name string, port uint16, r
 
 // afford charges a cost to a scope's budget, and reports whether it fits. The root namespace's objects have no limit.
 // The first object that does not fit gets a finding, and nothing else fits afterwards.
-func (r *refuser) afford(by *registry.Object, s scope, cost quota.Cost) bool {
-	fits := by.Namespace == r.c.settings.config.RootNamespace || (!r.full[s] && r.budget.Take(s, cost))
+func (r *plaintextRefuser) afford(by *registry.Object, s scope, cost quota.Cost) bool {
+	fits := by.Namespace == r.settings.config.RootNamespace || (!r.full[s] && r.budget.Take(s, cost))
 	if !fits && !r.full[s] {
 		r.full[s] = true
 		r.found = append(r.found, findingOf(by, "the namespace has too many hosts and ports that no entry opens",
@@ -243,7 +219,7 @@ func (r *refuser) afford(by *registry.Object, s scope, cost quota.Cost) bool {
 }
 
 // report gives a rule a finding or, with quiet, a note. It does not repeat one.
-func (r *refuser) report(rule *registry.Object, quiet bool, cause, effect string) {
+func (r *plaintextRefuser) report(rule *registry.Object, quiet bool, cause, effect string) {
 	f := findingOf(rule, cause, effect)
 	f.closed = true
 	r.rules[rule.Key] = true
@@ -255,39 +231,4 @@ func (r *refuser) report(rule *registry.Object, quiet bool, cause, effect string
 		r.found = append(r.found, f)
 	}
 	r.reported[f] = true
-}
-
-// hostWithTLS returns the first host of the current entry for which its own namespace or the root namespace requires
-// TLS, or "". An address does not show which of the hosts a client means.
-// The search counts towards the budget of the clients.
-func (b *outsideBuilder) hostWithTLS(s scope) (_ string, fits bool) {
-	e := b.entry.Value.(*registry.Entry)
-	if len(e.Addresses) == 0 {
-		return "", true
-	}
-	for _, host := range e.Hosts {
-		if !isOutsideHost(fullHost(host)) {
-			continue
-		}
-		rules, used, _ := b.c.derived.rules.Load().ForHost(fullHost(host), b.entry.Namespace, 1)
-		if !b.charge(s, quota.Cost{Bytes: len(host) + len(used)*len(e.Declared)}) {
-			return "", false
-		}
-		for _, p := range e.Declared {
-			if slices.ContainsFunc(rules, func(r mesh.Rule) bool { return destinationrule.RequiresTLS(r, p.Number) }) {
-				return fullHost(host), true
-			}
-		}
-	}
-	return "", true
-}
-
-// refusal returns the object because of which a client's plaintext to a host is refused, or "".
-func (x *outside) refusal(client mesh.Client, host string, port uint16) (by string) {
-	for at, d := range x.refused {
-		if at.port == port && mesh.MatchesHost(d.Outside.TLSOnly, host) && d.ExistsFor(client) {
-			by = max(by, d.Outside.By)
-		}
-	}
-	return by
 }

@@ -5,11 +5,10 @@ import (
 	"encoding/json"
 	"iter"
 	"maps"
-	"net/netip"
 	"slices"
+	"strings"
 
-	"k8s.io/apimachinery/pkg/util/validation"
-
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/quota"
 	"github.com/chancery-project/chancery/mesh"
 	"github.com/chancery-project/chancery/mesh/registry"
@@ -24,21 +23,9 @@ type entryHost struct {
 	sans []string
 }
 
-// patternsOf returns a host and the wildcards that match it, the most specific first. For a.b.c, they are a.b.c, *.b.c
-// and *.c.
-func patternsOf(host string) []string {
-	all := []string{host}
-	for i, c := range host[:min(len(host), validation.DNS1123SubdomainMaxLength)] {
-		if c == '.' {
-			all = append(all, "*"+host[i:])
-		}
-	}
-	return all
-}
-
 // covering yields the opened names and wildcards that match a host and serve some of a scope's clients. Each comes with
 // the scope of those clients.
-func (b *outsideBuilder) covering(host string, s scope) iter.Seq2[entryHost, scope] {
+func (b *egressBuilder) covering(host string, s scope) iter.Seq2[entryHost, scope] {
 	return func(yield func(entryHost, scope) bool) {
 		for _, pattern := range patternsOf(host) {
 			for _, from := range b.byHost[pattern] {
@@ -54,7 +41,7 @@ func (b *outsideBuilder) covering(host string, s scope) iter.Seq2[entryHost, sco
 // derive opens a further name for the clients of a scope, by copying the destination of from. Connections to the name
 // go to host, and the given rules come before those of host. It returns nil if the name is open already, or does not
 // fit.
-func (b *outsideBuilder) derive(from entryHost, s scope, name, host string, rules []mesh.Rule) *mesh.Destination {
+func (b *egressBuilder) derive(from entryHost, s scope, name, host string, rules []mesh.Rule) *mesh.Destination {
 	at := opening{s, name, from.port}
 	d := *b.opened[from.opening]
 	p := d.Ports[0]
@@ -82,7 +69,7 @@ func (b *outsideBuilder) derive(from entryHost, s scope, name, host string, rule
 
 // narrowWildcards keeps a wildcard from opening an ExternalService's host, and from sending plaintext to a host whose
 // DestinationRule requires TLS. If that exceeds the limits of a wildcard's own clients, the wildcard closes.
-func (b *outsideBuilder) narrowWildcards() {
+func (b *egressBuilder) narrowWildcards() {
 	// narrow gives a host its own destination wherever a wildcard matches it. An ExternalService's host gets no
 	// endpoints.
 	narrow := func(host string, clients scope) {
@@ -111,7 +98,7 @@ func (b *outsideBuilder) narrowWildcards() {
 }
 
 // openExternalNames lets the clients of each ExternalName Service's namespace reach an open host by the Service's names.
-func (b *outsideBuilder) openExternalNames(services []*registry.Object) {
+func (b *egressBuilder) openExternalNames(services []*registry.Object) {
 	withTLS := map[string]bool{} // by NAMESPACE/HOST
 	for _, d := range b.demands {
 		withTLS[b.scopesOf(d.Object)[0].namespace+"/"+d.Host] = true
@@ -121,14 +108,14 @@ func (b *outsideBuilder) openExternalNames(services []*registry.Object) {
 		if !service.External {
 			continue
 		}
-		b.externalNames[o.Name] = b.c.externalName(o.Name)
+		b.externalNames[o.Name] = b.objects.externalName(o.Name)
 		host := fullHost(service.ExternalName)
 		if !registry.IsEntryHost(host) || b.kumaHosts[host] {
 			continue
 		}
 		b.begin(o)
-		clients := scope{b.c.scopeOf(o.Cluster), o.Namespace}
-		names := b.c.namesOf(o.Name)
+		clients := scope{b.settings.scopeOf(o.Cluster), o.Namespace}
+		names := b.settings.namesOf(o.Name)
 		var rules []mesh.Rule
 		hasRules := withTLS["/"+names[0]] || withTLS[o.Namespace+"/"+names[0]]
 		for from, s := range b.covering(host, clients) {
@@ -145,7 +132,7 @@ func (b *outsideBuilder) openExternalNames(services []*registry.Object) {
 }
 
 // takePort gives a destination the refused connections to its port, unless some of its clients have another for them.
-func (b *outsideBuilder) takePort(at opening, d *mesh.Destination) {
+func (b *egressBuilder) takePort(at opening, d *mesh.Destination) {
 	if first := b.takerOf(at); first != nil {
 		b.report(asHarmful, "that entry gets the refused connections", "ServiceEntry %s also has %s for port %d",
 			first.Outside.By, registry.TakesPortsAnnotation, at.port)
@@ -155,31 +142,20 @@ func (b *outsideBuilder) takePort(at opening, d *mesh.Destination) {
 	b.takers[opening{scope: at.scope, port: at.port}] = d
 }
 
-// takerOf returns the destination that gets a scope's refused connections to a port, or nil.
-func (x *outside) takerOf(at opening) *mesh.Destination {
-	return opening{scope: at.scope, port: at.port}.widestIn(x.takers)
-}
-
-// namesOf returns the DNS names that a Service has in its own namespace, the full one first.
-func (c *Controller) namesOf(service registry.Name) []string {
-	short := service.Name + "." + service.Namespace
-	return []string{short + ".svc." + c.settings.config.ClusterDomain, short + ".svc", short, service.Name}
-}
-
-// reached returns the destination that the clients of a scope reach at a host or an address, or nil.
-func (x *outside) reached(at opening) *mesh.Destination {
-	candidates := patternsOf(at.host)
-	if ip, err := netip.ParseAddr(at.host); err == nil && ip.IsGlobalUnicast() {
-		for bits := ip.BitLen(); bits >= 0; bits-- {
-			candidates = append(candidates, netip.PrefixFrom(ip, bits).Masked().String())
+// reportKumaHosts finds the rules that require TLS for the host of a Kuma ExternalService, to which no rule applies.
+func (b *egressBuilder) reportKumaHosts() {
+	hosts := slices.Sorted(maps.Keys(b.kumaHosts))
+	for _, d := range b.demands {
+		host := d.Host
+		if strings.HasPrefix(host, "*") {
+			host = collect.Find(hosts, func(h string) bool { return mesh.MatchesHost(d.Host, h) })
+		}
+		if b.kumaHosts[host] {
+			f := warningOf(d.Object, host+" is the host of a Kuma ExternalService, to which no rule applies",
+				"proxies start TLS only as that object's networking.tls says")
+			f.harmful = true
+			b.found = append(b.found, f)
+			b.rules[d.Key] = true
 		}
 	}
-	for _, at.host = range candidates {
-		if d := x.openedFor(at); d != nil && len(d.Ports[0].Endpoints) == 0 {
-			return nil
-		} else if d != nil && (d.Preloaded() || len(d.Addresses)+len(d.LocalAddresses) > 0) {
-			return d
-		}
-	}
-	return nil
 }

@@ -4,25 +4,16 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
-	"maps"
 	"net/netip"
-	"path"
 	"slices"
 	"strings"
-
-	"k8s.io/apimachinery/pkg/util/validation"
 
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/quota"
 	"github.com/chancery-project/chancery/mesh"
 	"github.com/chancery-project/chancery/mesh/destinationrule"
-	"github.com/chancery-project/chancery/mesh/kuma"
 	"github.com/chancery-project/chancery/mesh/registry"
 )
-
-// This file derives the destinations that ServiceEntries open outside the mesh: one for each port of each host and
-// address. An entry is such a ServiceEntry, and to open a host means to let clients connect to it. A finding says that
-// an entry does not get what it asks for, and a note only explains what it does.
 
 // Limits on what entries open for the clients of one namespace, or for all.
 const (
@@ -32,163 +23,15 @@ const (
 	maxRangeBits = 8
 )
 
-// outsidePrefix is part of the names of these destinations. No namespace has a dot, and no Service a slash.
-const outsidePrefix = "istio.entry"
-
-func checkEgressNamespaces(all []string) error {
-	for _, namespace := range all {
-		if namespace != "*" && len(validation.IsDNS1123Label(namespace)) > 0 {
-			return fmt.Errorf("mesh.egressNamespaces: %.80q is not a namespace or \"*\"", namespace)
-		}
-	}
-	return nil
-}
-
-// scope is the clients for which something is open. Empty fields stand for all.
-type scope struct{ cluster, namespace string }
-
-// andWider returns the scopes that contain s, the widest first. Some may be equal.
-func (s scope) andWider() []scope {
-	return []scope{{}, {cluster: s.cluster}, {namespace: s.namespace}, s}
-}
-
-// opening is a port of a host or an IP address, for some clients.
-type opening struct {
-	scope
-	host string
-	port uint16
-}
-
-func (at opening) name() string {
-	return path.Join(at.namespace, outsidePrefix, at.host, fmt.Sprint(at.port), at.cluster)
-}
-
-// outside is one derivation from all entries. It is immutable once it is published.
-type outside struct {
-	egressRule
-	opened    map[opening]*mesh.Destination
-	refused   map[opening]*mesh.Destination // see plaintext.go
-	takers    map[opening]*mesh.Destination // those with Outside.TakesPort, by an opening without a host
-	published []string                      // the names of all the destinations above
-	found     []finding
-	notes     []finding             // remarks that need no correction
-	rules     map[registry.Key]bool // the DestinationRules that match an opened host
-
-	// The remaining fields are the inputs besides the entries and the rules, so that affected can tell when they
-	// change. addresses and services are those that inCluster has looked up.
-	kuma      *kuma.Mesh
-	kumaHosts map[string]bool
-	addresses map[netip.Addr]bool
-	services  map[registry.Name]bool
-	// externalNames has the result of externalName for each such Service.
-	externalNames map[registry.Name]*registry.Service
-}
-
-// affected reports whether changes make a new derivation necessary. x is nil before the first one.
-func (x *outside) affected(c *Controller, changes registry.Changes, compiled *kuma.Mesh) bool {
-	if x == nil || x.closedBy != c.closedBy() ||
-		changes.Has(registry.ServiceEntries, registry.Sidecars, destinationrule.Kind) {
-		return true
-	}
-	for a := range changes.Addresses {
-		if x.addresses[a] {
-			return true
-		}
-	}
-	for name := range changes.Services {
-		if x.services[name] || x.externalNames[name] != c.externalName(name) {
-			return true
-		}
-	}
-	return compiled != x.kuma && !maps.Equal(compiled.Hosts(), x.kumaHosts)
-}
-
-// publishOutside adds the entries' destinations to an update, if the changes may affect them. It must be called after
-// publishKuma, whose result it uses.
-func (c *Controller) publishOutside(changes registry.Changes, all bool, next map[string]*mesh.Resource) {
-	before := c.outside.Load()
-	compiled := c.kuma.compiled.Load()
-	if !all && !before.affected(c, changes, compiled) {
-		return
-	}
-	if before != nil {
-		for _, name := range before.published {
-			next[name] = nil
-		}
-	}
-	own := map[string]*mesh.Resource{}
-	x := c.deriveOutside(c.registry.List, c.closedBy(), compiled, own)
-	x.published = slices.Collect(maps.Keys(own))
-	maps.Copy(next, own)
-	c.outside.Store(x)
-}
-
-// deriveOutside adds the destinations of the listed objects to next. closedBy is the result of Settings.closedBy.
-func (c *Controller) deriveOutside(
-	list func(*registry.Kind) []*registry.Object, closedBy string, compiled *kuma.Mesh, next map[string]*mesh.Resource,
-) *outside {
-	b := outsideBuilder{c: c, next: next, byHost: map[string][]entryHost{}, outside: &outside{
-		egressRule: c.newEgressRule(closedBy),
-
-		opened: map[opening]*mesh.Destination{}, rules: map[registry.Key]bool{}, kuma: compiled,
-		addresses: map[netip.Addr]bool{}, services: map[registry.Name]bool{}, takers: map[opening]*mesh.Destination{},
-		refused: map[opening]*mesh.Destination{}, externalNames: map[registry.Name]*registry.Service{},
-	}}
-	b.budget.Limit = quota.Cost{Count: maxOutsideEndpoints, Bytes: maxOutsideRuleBytes}
-	if compiled != nil {
-		b.kumaHosts = compiled.Hosts()
-	}
-	b.demands = c.derived.rules.Load().Demands(func(registry.Name) bool { return false })
-	b.addSidecars(list(registry.Sidecars))
-	all := list(registry.ServiceEntries)
-	entries := collect.Filter(all, func(o *registry.Object) bool { return outsideOf(o) != nil })
-	slices.SortStableFunc(entries, func(x, y *registry.Object) int {
-		return cmp.Or(c.outsideRank(x)-c.outsideRank(y), x.Created.Compare(y.Created))
-	})
-	for _, o := range entries {
-		b.addEntry(o)
-	}
-	b.narrowWildcards()
-	b.openExternalNames(list(registry.Services))
-	b.reportKumaHosts()
-	if closedBy == "" || b.allowsAny {
-		b.refusePlaintext(all)
-	}
-	return b.outside
-}
-
-// outsideOf returns what a ServiceEntry asks to open outside the mesh, or nil.
-func outsideOf(o *registry.Object) *registry.Outside { return o.Value.(*registry.Entry).Outside }
-
-// outsideRank puts the root namespace's entries first, so that no other namespace can displace them.
-func (c *Controller) outsideRank(o *registry.Object) int {
-	switch {
-	case o.Namespace != c.settings.config.RootNamespace:
-		return 2
-	case outsideOf(o).ExportTo != nil:
-		return 1
-	}
-	return 0
-}
-
-// outsideFindings takes the findings about rules that match no Service. It removes those about rules that match an
-// entry's host instead, and adds the entries' own findings.
-func (c *Controller) outsideFindings(unmatched []finding) []finding {
-	x := c.outside.Load()
-	if x == nil {
-		return unmatched
-	}
-	return append(slices.DeleteFunc(unmatched, func(f finding) bool { return x.rules[f.Key] }), x.found...)
-}
-
-// outsideBuilder holds the state of one derivation.
-type outsideBuilder struct {
-	*outside
-	c       *Controller
-	next    map[string]*mesh.Resource
-	budget  quota.Quota[scope]
-	byHost  map[string][]entryHost   // the opened names, by host or wildcard
-	demands []destinationrule.Demand // the rules that require TLS for a host
+// egressBuilder holds the state of one derivation.
+type egressBuilder struct {
+	*egressPlan
+	objects   *clusterObjects
+	ruleIndex *destinationrule.Index
+	next      update
+	budget    quota.Quota[scope]
+	byHost    map[string][]entryHost   // the opened names, by host or wildcard
+	demands   []destinationrule.Demand // the rules that require TLS for a host
 
 	// The rest describe the object that is being processed; see begin.
 	entry               *registry.Object
@@ -207,7 +50,7 @@ const (
 )
 
 // report records the current entry's first finding with each effect.
-func (b *outsideBuilder) report(as severity, effect, format string, args ...any) {
+func (b *egressBuilder) report(as severity, effect, format string, args ...any) {
 	if !b.reported[effect] {
 		f := findingOf(b.entry, fmt.Sprintf(format, args...), effect)
 		f.warning = as != asError
@@ -218,7 +61,7 @@ func (b *outsideBuilder) report(as severity, effect, format string, args ...any)
 }
 
 // begin makes an object the one that findings are about.
-func (b *outsideBuilder) begin(o *registry.Object) {
+func (b *egressBuilder) begin(o *registry.Object) {
 	b.entry = o
 	b.reported = map[string]bool{}
 	b.usesSANs = false
@@ -247,12 +90,12 @@ func dialedIn(p netip.Prefix) (all []string) {
 
 // addEntry opens the hosts and addresses of an entry for each namespace that it serves. It leaves out those that belong
 // to a Service, a pod or an ExternalService.
-func (b *outsideBuilder) addEntry(o *registry.Object) {
+func (b *egressBuilder) addEntry(o *registry.Object) {
 	b.begin(o)
 	x := *outsideOf(o)
-	if x.Loopback && !b.c.writtenByAdmins(b.entry) {
+	if x.Loopback && !b.settings.writtenByAdmins(b.entry) {
 		b.report(asHarmful, "it opens nothing", "spec.endpoints: only an entry in %s or in mesh.files can name a "+
-			"loopback address, for a CUSTOM provider", b.c.settings.config.RootNamespace)
+			"loopback address, for a CUSTOM provider", b.settings.config.RootNamespace)
 		return
 	}
 	ips := collect.Sum(x.Ranges, rangeSize)
@@ -260,7 +103,7 @@ func (b *outsideBuilder) addEntry(o *registry.Object) {
 	size := len(x.Ports) * (len(x.Hosts) + ips) * max(len(x.Endpoints), 1)
 	var scopes []scope
 	for _, namespace := range b.namespaces() {
-		if s := (scope{b.c.scopeOf(o.Cluster), namespace}); b.charge(s, quota.Cost{Count: size}) {
+		if s := (scope{b.settings.scopeOf(o.Cluster), namespace}); b.charge(s, quota.Cost{Count: size}) {
 			scopes = append(scopes, s)
 		}
 	}
@@ -294,10 +137,10 @@ func (b *outsideBuilder) addEntry(o *registry.Object) {
 
 // reportNarrowed reports an entry that asks to serve other namespaces than its own. Most entries do so only by default.
 // That is harmless, unless those namespaces send plaintext where Istio would start TLS.
-func (b *outsideBuilder) reportNarrowed() {
+func (b *egressBuilder) reportNarrowed() {
 	const cause = "spec.exportTo: only entries in %s can serve other namespaces"
 	const effect = `it serves only its own; set exportTo: ["."], or move it`
-	root := b.c.settings.config.RootNamespace
+	root := b.settings.config.RootNamespace
 	switch {
 	case b.startsTLS:
 		b.report(asHarmful, effect, cause+", whose proxies therefore start no TLS", root)
@@ -309,11 +152,11 @@ func (b *outsideBuilder) reportNarrowed() {
 }
 
 // namespaces returns the namespaces whose clients the entry serves, with "" for all.
-func (b *outsideBuilder) namespaces() []string {
-	config := &b.c.settings.config
+func (b *egressBuilder) namespaces() []string {
+	config := &b.settings.config
 	own := b.entry.Namespace
 	to := outsideOf(b.entry).ExportTo
-	switch why := b.whyCannotOpen(scope{b.c.scopeOf(b.entry.Cluster), own}); {
+	switch why := b.whyCannotOpen(scope{b.settings.scopeOf(b.entry.Cluster), own}); {
 	case why != "":
 		b.report(asHarmful, "it opens nothing", "%s", why)
 		return nil
@@ -331,7 +174,7 @@ func (b *outsideBuilder) namespaces() []string {
 }
 
 // charge adds a cost to the budget of some clients if it fits, and otherwise reports the entry.
-func (b *outsideBuilder) charge(s scope, cost quota.Cost) bool {
+func (b *egressBuilder) charge(s scope, cost quota.Cost) bool {
 	fits := b.budget.Take(s, cost)
 	if !fits {
 		b.report(asError, "it opens nothing there",
@@ -343,7 +186,7 @@ func (b *outsideBuilder) charge(s scope, cost quota.Cost) bool {
 
 // taken reports whether a host or an address belongs to a Service, a pod or an ExternalService. If so, it records a
 // finding.
-func (b *outsideBuilder) taken(host string) bool {
+func (b *egressBuilder) taken(host string) bool {
 	const effect = "the entry does not open such hosts and addresses"
 	switch {
 	case b.kumaHosts[host]:
@@ -358,10 +201,10 @@ func (b *outsideBuilder) taken(host string) bool {
 
 // inCluster reports whether a Service or pod has a host or an address, and records the dependency. The address of a pod
 // on the host network is its node's.
-func (b *outsideBuilder) inCluster(host string) bool {
+func (b *egressBuilder) inCluster(host string) bool {
 	if ip, err := netip.ParseAddr(host); err == nil {
 		b.addresses[ip] = true
-		return slices.ContainsFunc(b.c.registry.Holders(ip), func(o *registry.Object) bool {
+		return slices.ContainsFunc(b.objects.registry.Holders(ip), func(o *registry.Object) bool {
 			pod, isPod := o.Value.(*registry.Pod)
 			return shareAddressSpace(o, b.entry) && !(isPod && pod.HostNetwork)
 		})
@@ -369,7 +212,7 @@ func (b *outsideBuilder) inCluster(host string) bool {
 	if strings.Contains(host, "/") {
 		return false // agents leave a subnet's reserved addresses out
 	}
-	inClusterDomain := strings.HasSuffix("."+host, "."+b.c.settings.config.ClusterDomain)
+	inClusterDomain := strings.HasSuffix("."+host, "."+b.settings.config.ClusterDomain)
 	if inClusterDomain || !registry.IsEntryHost(strings.Replace(host, "*", "x", 1)) {
 		return true
 	}
@@ -379,13 +222,13 @@ func (b *outsideBuilder) inCluster(host string) bool {
 	}
 	service := registry.Name{Namespace: namespace, Name: name}
 	b.services[service] = true
-	return slices.ContainsFunc(b.c.registry.Service(service), func(i registry.Instance) bool {
+	return slices.ContainsFunc(b.objects.registry.Service(service), func(i registry.Instance) bool {
 		return shareAddressSpace(i.Object, b.entry)
 	})
 }
 
 // open publishes the entry's destinations for some clients, if they fit into those clients' budget.
-func (b *outsideBuilder) open(x *registry.Outside, s scope, dialed []string, size int) {
+func (b *egressBuilder) open(x *registry.Outside, s scope, dialed []string, size int) {
 	withTLS, fits := b.hostWithTLS(s)
 	if !fits {
 		return
@@ -433,13 +276,13 @@ func (b *outsideBuilder) open(x *registry.Outside, s scope, dialed []string, siz
 	}
 }
 
-func (b *outsideBuilder) publish(at opening, d *mesh.Destination) {
+func (b *egressBuilder) publish(at opening, d *mesh.Destination) {
 	b.opened[at] = d
 	b.next[d.Name] = &mesh.Resource{Destination: d}
 }
 
 // noteBreadth lists what an entry opens beyond exact names and addresses, and warns of what passthrough prevents.
-func (b *outsideBuilder) noteBreadth(d *mesh.Destination, host string) {
+func (b *egressBuilder) noteBreadth(d *mesh.Destination, host string) {
 	o := d.Outside
 	opens := fmt.Sprintf("it opens port %d of %s", d.Ports[0].Number, host)
 	switch {
@@ -451,7 +294,7 @@ func (b *outsideBuilder) noteBreadth(d *mesh.Destination, host string) {
 		b.note(opens, "TCP clients can dial its resolved addresses")
 	case !d.DialedByName() && o.Provider != "":
 		b.note("it leads "+host+" to the client's own pod", "only a CUSTOM provider of that name uses it, and in a "+
-			"cluster the entry must be in "+b.c.settings.config.RootNamespace)
+			"cluster the entry must be in "+b.settings.config.RootNamespace)
 	}
 	if o.Resolved != "" && o.Host == "" && !o.AsDialed && !o.TakesPort {
 		b.report(asWarning, "add spec.addresses to lead clients there", "without a name, the proxy connects only to the "+
@@ -460,28 +303,15 @@ func (b *outsideBuilder) noteBreadth(d *mesh.Destination, host string) {
 }
 
 // note records a remark on the current entry, once for each cause.
-func (b *outsideBuilder) note(cause, effect string) {
+func (b *egressBuilder) note(cause, effect string) {
 	if !b.reported[cause] {
 		b.reported[cause] = true
 		b.notes = append(b.notes, findingOf(b.entry, cause, effect))
 	}
 }
 
-// openedFor returns the destination of the opening that applies to the clients of a scope, or nil.
-func (x *outside) openedFor(at opening) *mesh.Destination { return at.widestIn(x.opened) }
-
-// widestIn returns the destination of the widest scope that contains the opening's, or nil.
-func (at opening) widestIn(all map[opening]*mesh.Destination) *mesh.Destination {
-	for _, s := range at.andWider() {
-		if d := all[opening{s, at.host, at.port}]; d != nil {
-			return d
-		}
-	}
-	return nil
-}
-
 // claim reports whether an opening is still free. If another entry has opened it, the current entry gets a warning.
-func (b *outsideBuilder) claim(at opening) bool {
+func (b *egressBuilder) claim(at opening) bool {
 	first := b.openedFor(at)
 	if first != nil && first.Outside.By != b.entry.Name.String() {
 		b.report(asWarning, "that entry applies", "ServiceEntry %s also opens port %d of %s",
@@ -492,7 +322,7 @@ func (b *outsideBuilder) claim(at opening) bool {
 
 // destination returns the destination for one port of a host, an address or a subnet, without its rules. It returns nil
 // if proxies cannot recognize the host on that port.
-func (b *outsideBuilder) destination(x *registry.Outside, at opening, p registry.OutsidePort) *mesh.Destination {
+func (b *egressBuilder) destination(x *registry.Outside, at opening, p registry.OutsidePort) *mesh.Destination {
 	o := &mesh.Outside{By: b.entry.Name.String(), Cluster: at.cluster, Namespace: at.namespace}
 	d := &mesh.Destination{Name: at.name(), Outside: o}
 	isHost := slices.Contains(x.Hosts, at.host)
@@ -518,7 +348,7 @@ func (b *outsideBuilder) destination(x *registry.Outside, at opening, p registry
 	default:
 		d.LocalAddresses = map[string][]netip.Addr{at.cluster: {ip}}
 	}
-	if isHost && b.c.writtenByAdmins(b.entry) {
+	if isHost && b.settings.writtenByAdmins(b.entry) {
 		o.Provider = at.host
 	}
 	to := at.host
@@ -540,8 +370,8 @@ func (b *outsideBuilder) destination(x *registry.Outside, at opening, p registry
 
 // rulesFor returns the DestinationRules of a host for the clients of a scope, and records that they are used. copies is
 // the number of times that they will be copied, which their limits take into account.
-func (b *outsideBuilder) rulesFor(host string, s scope, copies int) []mesh.Rule {
-	rules, used, problems := b.c.derived.rules.Load().ForHost(host, s.namespace, copies)
+func (b *egressBuilder) rulesFor(host string, s scope, copies int) []mesh.Rule {
+	rules, used, problems := b.ruleIndex.ForHost(host, s.namespace, copies)
 	for _, o := range used {
 		b.rules[o.Key] = true
 	}
@@ -551,7 +381,7 @@ func (b *outsideBuilder) rulesFor(host string, s scope, copies int) []mesh.Rule 
 
 // portRules returns the rules for one port. Those that start TLS get the entry's subjectAltNames and the host as SNI,
 // unless they have their own. Automatic mTLS means plaintext here.
-func (b *outsideBuilder) portRules(rules []mesh.Rule, host string, port uint16, sans []string) (out []mesh.Rule) {
+func (b *egressBuilder) portRules(rules []mesh.Rule, host string, port uint16, sans []string) (out []mesh.Rule) {
 	for _, r := range rules {
 		if own, ok := r.Ports[port]; ok {
 			r.TLS = own
@@ -571,4 +401,41 @@ func (b *outsideBuilder) portRules(rules []mesh.Rule, host string, port uint16, 
 		out = append(out, r)
 	}
 	return out
+}
+
+// hostWithTLS returns the first host of the current entry for which its own namespace or the root namespace requires
+// TLS, or "". An address does not show which of the hosts a client means.
+// The search counts towards the budget of the clients.
+func (b *egressBuilder) hostWithTLS(s scope) (_ string, fits bool) {
+	e := b.entry.Value.(*registry.Entry)
+	if len(e.Addresses) == 0 {
+		return "", true
+	}
+	for _, host := range e.Hosts {
+		if !isOutsideHost(fullHost(host)) {
+			continue
+		}
+		rules, used, _ := b.ruleIndex.ForHost(fullHost(host), b.entry.Namespace, 1)
+		if !b.charge(s, quota.Cost{Bytes: len(host) + len(used)*len(e.Declared)}) {
+			return "", false
+		}
+		for _, p := range e.Declared {
+			if slices.ContainsFunc(rules, func(r mesh.Rule) bool { return destinationrule.RequiresTLS(r, p.Number) }) {
+				return fullHost(host), true
+			}
+		}
+	}
+	return "", true
+}
+
+// scopesOf returns the clients that an entry or a rule may affect.
+func (b *egressBuilder) scopesOf(o *registry.Object) []scope {
+	namespaces := []string{o.Namespace}
+	if o.Namespace == b.settings.config.RootNamespace {
+		namespaces = []string{""}
+		if o.Kind == registry.ServiceEntries && outsideOf(o) != nil && outsideOf(o).ExportTo != nil {
+			namespaces = outsideOf(o).ExportTo
+		}
+	}
+	return collect.Map(namespaces, func(namespace string) scope { return scope{b.settings.scopeOf(o.Cluster), namespace} })
 }

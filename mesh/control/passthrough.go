@@ -4,9 +4,8 @@ import (
 	"slices"
 
 	"github.com/chancery-project/chancery/internal/collect"
-	"github.com/chancery-project/chancery/internal/quota"
 	"github.com/chancery-project/chancery/mesh"
-	"github.com/chancery-project/chancery/mesh/registry"
+	"github.com/chancery-project/chancery/policy/percluster"
 )
 
 // This file decides whose connections to unknown addresses pass through, and whose objects may open what is closed.
@@ -30,21 +29,12 @@ func (s *Settings) closedBy(istio string) string {
 	return ""
 }
 
-// closedBy is Settings.closedBy with the current mesh config.
-func (c *Controller) closedBy() string {
-	if c.env.Policies != nil && c.env.Policies.Mesh().RegistryOnly {
-		return c.settings.closedBy(ClosedByMeshConfig)
+// currentlyClosedBy is closedBy with the current mesh config. policies is nil if they are not configured.
+func (s *Settings) currentlyClosedBy(policies *percluster.Attachers) string {
+	if policies != nil && policies.Mesh().RegistryOnly {
+		return s.closedBy(ClosedByMeshConfig)
 	}
-	return c.settings.closedBy("")
-}
-
-// passthrough reports whether connections to unknown addresses may leave, unless a Sidecar decides otherwise.
-func (c *Controller) passthrough() bool { return c.closedBy() == "" }
-
-// anyPassthrough reports whether some client's connections to unknown addresses may leave.
-func (c *Controller) anyPassthrough() bool {
-	x := c.outside.Load()
-	return c.passthrough() || (x != nil && x.allowsAny)
+	return s.closedBy("")
 }
 
 // entriesMayOpen reports whether any entry could ever open a destination under these settings. It does not depend on
@@ -114,80 +104,12 @@ func (r *egressRule) mayClose(namespace string) bool {
 }
 
 // newEgressRule returns the rule before any Sidecar was added.
-func (c *Controller) newEgressRule(closedBy string) egressRule {
-	clusters := collect.Distinct(collect.Map(c.registry.Clusters(), c.scopeOf))
+func newEgressRule(c *clusterObjects, closedBy string) egressRule {
+	clusters := collect.Distinct(collect.Map(c.registry.Clusters(), c.settings.scopeOf))
 	if c.cluster != "" { // the files have no clients of their own here
-		clusters = []string{c.scopeOf(c.cluster)}
+		clusters = []string{c.settings.scopeOf(c.cluster)}
 	}
 	return egressRule{
 		settings: c.settings, closedBy: closedBy, clusters: clusters, sidecars: map[string][]*mesh.Destination{},
-	}
-}
-
-// addSidecars publishes the Sidecars that turn passthrough off, and those that may turn it on again. It must be called
-// before entries are opened.
-func (b *outsideBuilder) addSidecars(all []*registry.Object) {
-	if !b.settings.config.EnforcesRegistryOnly() {
-		return
-	}
-	var allowing []*registry.Object
-	for _, o := range all {
-		switch s := o.Value.(*registry.Sidecar); {
-		case s.Mode == registry.RegistryOnly:
-			b.addSidecar(o)
-		case s.Mode == registry.AllowAny && o.Namespace == b.settings.config.RootNamespace:
-			allowing = slices.Insert(allowing, 0, o) // it decides what other namespaces may do
-		case s.Mode == registry.AllowAny:
-			allowing = append(allowing, o)
-		}
-	}
-	for _, o := range allowing {
-		b.begin(o)
-		at := scope{b.c.scopeOf(o.Cluster), o.Namespace}
-		why := closedBySetting
-		if b.settings.passthrough {
-			why = b.whyCannotOpen(at)
-		}
-		if why == "" {
-			b.addSidecar(o)
-			labels := o.Value.(*registry.Sidecar).Labels
-			why = b.whyNoPassthrough(mesh.Client{Cluster: at.cluster, Namespace: at.namespace, Labels: labels})
-		}
-		if why != "" {
-			b.report(asHarmful, "unknown addresses stay closed", "ALLOW_ANY has no effect, because %s", why)
-		}
-	}
-}
-
-// addSidecar publishes a Sidecar. One without a selector covers its namespace or, in the root namespace, all of them.
-func (b *outsideBuilder) addSidecar(o *registry.Object) {
-	s := o.Value.(*registry.Sidecar)
-	allows := s.Mode == registry.AllowAny
-	at := opening{scope: scope{b.c.scopeOf(o.Cluster), o.Namespace}, host: "sidecar"}
-	if allows {
-		at.host = "allow-any"
-	}
-	labels := s.Labels
-	const overLimit = "with its labels, the namespace exceeds the limit on endpoints of entries"
-	switch {
-	case len(labels) == 0:
-		at.scope = b.scopesOf(o)[0]
-	case b.budget.Take(at.scope, quota.Cost{Count: len(labels)}):
-		at.host += ":" + o.Name.Name + "@" + o.Cluster
-	case allows:
-		b.found = append(b.found, findingOf(o, overLimit, "it applies to no workload"))
-		return
-	default:
-		labels = nil
-		b.found = append(b.found, findingOf(o, overLimit, "it applies to the whole namespace"))
-	}
-	d := &mesh.Destination{Name: at.name(), Outside: &mesh.Outside{
-		By: o.Name.String(), Cluster: at.cluster, Namespace: at.namespace, Labels: labels,
-		RegistryOnly: !allows, AllowAny: allows,
-	}}
-	if b.next[d.Name] == nil {
-		b.sidecars[at.namespace] = append(b.sidecars[at.namespace], d)
-		b.next[d.Name] = &mesh.Resource{Destination: d}
-		b.allowsAny = b.allowsAny || allows
 	}
 }

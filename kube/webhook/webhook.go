@@ -41,7 +41,7 @@ type Env struct {
 	Logger      *slog.Logger
 }
 
-// Server is one webhook. A nil Server does nothing.
+// Server is one webhook.
 type Server struct {
 	Env
 	Name    string // in logs and the address file, such as "injection"
@@ -59,22 +59,20 @@ type Server struct {
 
 // Listen opens the address.
 func (s *Server) Listen() (err error) {
-	if s != nil {
-		s.listener, err = process.Listen(s.Key, s.Address)
-	}
+	s.listener, err = process.Listen(s.Key, s.Address)
 	return err
 }
 
 // Close closes the listener.
 func (s *Server) Close() {
-	if s != nil && s.listener != nil {
+	if s.listener != nil {
 		s.listener.Close()
 	}
 }
 
 // AddrLine is the webhook's line of the address file, or empty before Listen.
 func (s *Server) AddrLine() string {
-	if s == nil || s.listener == nil {
+	if s.listener == nil {
 		return ""
 	}
 	return s.Name + "Webhook=" + s.listener.Addr().String() + "\n"
@@ -82,9 +80,6 @@ func (s *Server) AddrLine() string {
 
 // Run serves the webhook and maintains the caBundle, until ctx is canceled.
 func (s *Server) Run(ctx context.Context) error {
-	if s == nil {
-		return nil
-	}
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return s.maintain(ctx) })
 	byPath := map[string]http.Handler{s.Path: s.Handler}
@@ -141,9 +136,6 @@ func (s *Server) maintain(ctx context.Context) error {
 
 // Failure returns the error of caBundle updates that have failed for at least this long.
 func (s *Server) Failure(long time.Duration) error {
-	if s == nil {
-		return nil
-	}
 	var all []error
 	for _, cluster := range slices.Sorted(maps.Keys(s.Others)) {
 		if err := s.Others[cluster].Failure(long); err != nil {

@@ -36,8 +36,8 @@ type Endpoint struct {
 // Exports holds exports by the NAMESPACE/NAME of their Services. In a change, nil removes one.
 type Exports map[string]*Export
 
-// Cost returns what an export takes of the quotas. A removal counts like an empty export.
-func (x *Export) Cost() int {
+// Cost returns what an export takes of the quotas. A removal, which is nil, counts like an empty export.
+func Cost(x *Export) int {
 	if x == nil {
 		return 1
 	}

@@ -71,8 +71,8 @@ func (s *Source) admit(next Exports) (put Exports, removed []string, excess erro
 	var known, added []string // so that a new export does not displace a changed one
 	for _, service := range slices.Sorted(maps.Keys(next)) {
 		if before, ok := s.Accepted.Get(service); ok {
-			s.namespaces.Release(mesh.NamespaceOf(service), quota.Cost{Count: before.Cost()})
-			s.total -= before.Cost()
+			s.namespaces.Release(mesh.NamespaceOf(service), quota.Cost{Count: Cost(before)})
+			s.total -= Cost(before)
 			known = append(known, service)
 		} else {
 			added = append(added, service)
@@ -127,12 +127,12 @@ func (s *Source) withOwnedAddresses(x *Export) (_ *Export, why string) {
 func (s *Source) charge(service string, x *Export) error {
 	switch {
 	case x == nil:
-	case s.total+x.Cost() > ClusterQuota:
+	case s.total+Cost(x) > ClusterQuota:
 		return ErrClusterQuota
-	case !s.namespaces.Take(mesh.NamespaceOf(service), quota.Cost{Count: x.Cost()}):
+	case !s.namespaces.Take(mesh.NamespaceOf(service), quota.Cost{Count: Cost(x)}):
 		return errNamespaceQuota
 	default:
-		s.total += x.Cost()
+		s.total += Cost(x)
 	}
 	return nil
 }

@@ -54,14 +54,14 @@ func TestTenantCannotAffectOthers(t *testing.T) {
 		beside := compile(t, text, viaEgress, workloads(known...), func(in *Input) {
 			in.Objects = slices.Concat(hostile, in.Objects)
 		})
-		view := func(m *Mesh, c mesh.Client) string {
+		visible := func(m *Mesh, c mesh.Client) string {
 			d := received(t, m, ServicePrefix+"httpbin")
 			b := &d.External.Backends[0]
 			return fmt.Sprint(d.For(c).Ports, d.External.Decide(b, c).Deny, b.DecideAtEgress(c.ID("td")).Deny)
 		}
 		for _, c := range []mesh.Client{shop, bank} {
-			want := view(alone, c)
-			got := view(beside, c)
+			want := visible(alone, c)
+			got := visible(beside, c)
 			if got != want {
 				t.Errorf("%s%s: %s; want %s", policy, c.Namespace, got, want)
 			}

@@ -12,7 +12,7 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// Endpoint is the listener for Linkerd proxies. A nil Endpoint serves nothing.
+// Endpoint is the listener for Linkerd proxies.
 type Endpoint struct {
 	// Server takes further gRPC services (RegisterService), and identifies their callers (Peer).
 	Server   *csr.LinkerdServer
@@ -20,11 +20,8 @@ type Endpoint struct {
 	listener net.Listener
 }
 
-// Open returns nil if no proxies are served. The certificate from own must have the ServerNames.
+// Open creates the Endpoint of settings that have Listen. The certificate from own must have the ServerNames.
 func (s Settings) Open(service *csr.Service, own func() *trust.Identity) (*Endpoint, error) {
-	if s.Listen == "" {
-		return nil, nil
-	}
 	server, err := csr.NewLinkerdServer(service, own,
 		csr.LinkerdConfig{Cluster: s.Cluster, Profile: s.Profile, Name: s.Mesh.Name})
 	if err != nil {
@@ -45,31 +42,23 @@ func (s Settings) WatchRoots(clusters map[string]csr.ClusterConfig) planner.Link
 
 // Listen opens the address.
 func (e *Endpoint) Listen() (err error) {
-	if e != nil {
-		e.listener, err = process.Listen("linkerd.listen", e.address)
-	}
+	e.listener, err = process.Listen("linkerd.listen", e.address)
 	return err
 }
 
 // AddrLine returns the endpoint's line of the address file.
 func (e *Endpoint) AddrLine() string {
-	if e == nil {
-		return ""
-	}
 	return fmt.Sprintf("linkerd=%s\n", e.listener.Addr())
 }
 
 // Run serves until ctx is canceled.
 func (e *Endpoint) Run(ctx context.Context) error {
-	if e == nil {
-		return nil
-	}
 	return e.Server.Run(ctx, e.listener)
 }
 
 // Close closes the listener.
 func (e *Endpoint) Close() {
-	if e != nil && e.listener != nil {
+	if e.listener != nil {
 		e.listener.Close()
 	}
 }

@@ -3,17 +3,14 @@ package policyserver
 import (
 	"context"
 	"encoding/json"
-	"fmt"
 
-	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
 	"github.com/chancery-project/chancery/admin/access"
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/health"
-	"github.com/chancery-project/chancery/internal/process"
-	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/policy/parse"
+	"github.com/chancery-project/chancery/policy/percluster"
 )
 
 // Limits of responses.
@@ -23,33 +20,45 @@ const (
 	maxMessage = 300
 )
 
-// admit checks that policies are enabled, then identifies and records the caller.
-func (d *Controller) admit(ctx context.Context, what string) error {
-	if d == nil {
-		return status.Error(codes.FailedPrecondition, "policies are not enabled: the server's config has no `policy`")
-	}
-	return access.RecordedRead(ctx, d.env.ActorOf, d.env.RecordRead, what)
+// Admin serves the admin RPCs about policies.
+type Admin struct {
+	actorOf    access.ActorFunc
+	recordRead access.RecordReadFunc
+	parser     parse.Parser
+	sources    *sources
+	intake     *Intake
+	attachers  *percluster.Attachers
+	statuses   *objectStatuses
+	clusters   *Clusters
+	ignored    func() (all, unknown []string) // see Health.Ignored
+	lister     *clusterLister
+}
+
+// admit identifies and records the caller.
+func (a *Admin) admit(ctx context.Context, what string) error {
+	return access.RecordedRead(ctx, a.actorOf, a.recordRead, what)
 }
 
 // ListPolicies returns the status of each policy object that the request selects, with its enforcers and with the
 // number of agents that have acknowledged it.
-func (d *Controller) ListPolicies(
+func (a *Admin) ListPolicies(
 	ctx context.Context, q *chanceryv1.ListPoliciesRequest,
 ) (*chanceryv1.ListPoliciesResponse, error) {
-	if err := d.admit(ctx, "policy status"); err != nil {
+	if err := a.admit(ctx, "policy status"); err != nil {
 		return nil, err
 	}
-	reports := d.reports()
+	reports := a.statuses.reports.all()
 	_, older := Older(reports)
 	resp := &chanceryv1.ListPoliciesResponse{
-		Trouble: append(d.failures(0), older...), Generation: d.views.Generation(), Warnings: d.files.Warnings(),
+		Trouble: append(a.sources.failures(0), older...), Generation: a.attachers.Generation(),
+		Warnings: a.sources.fileWarnings(),
 	}
-	rolloutsOf := d.rollouts(reports)
+	rolloutsOf := a.statuses.rollouts(reports)
 	cohorts := newCohortList()
 	if q.GetWantCohorts() {
 		resp.Cohorts = cohorts.WorkloadCohorts
 	}
-	for _, s := range d.cover(d.statuses()) {
+	for _, s := range a.statuses.all() {
 		otherNamespace := q.GetNamespace() != "" && s.Ref.Namespace != q.GetNamespace()
 		otherName := q.GetName() != "" && s.Ref.Name != q.GetName()
 		if otherNamespace || otherName {
@@ -75,111 +84,4 @@ func (d *Controller) ListPolicies(
 		resp.Policies = append(resp.Policies, one)
 	}
 	return resp, nil
-}
-
-// Status reports on policies for `chancery status`. It is nil if they are not configured.
-func (d *Controller) Status() *health.Policies {
-	if d == nil {
-		return nil
-	}
-	out := &health.Policies{
-		Unread: d.unread(), WriteError: text.Shorten(d.unwritten(health.Grace("policy.unwritten")), maxMessage),
-	}
-	for _, t := range d.lastingFailures() {
-		if out.Error != "" {
-			out.Error += "; "
-		}
-		out.Error = text.Shorten(out.Error+t, 10*maxMessage)
-	}
-	n, invalid := d.intake.Counted()
-	out.Objects = n
-	out.Invalid = len(invalid)
-	for _, r := range invalid[:min(len(invalid), maxNamed)] {
-		out.InvalidNames = append(out.InvalidNames,
-			text.Shorten(fmt.Sprintf("%s at %s: %s", r.Ref, r.Source, r.Errors[0]), maxMessage))
-	}
-	reports := d.problems()
-	rejected, rejections := Rejected(reports)
-	out.Rejected = int(rejected)
-	out.Rejections = rejections
-	older, olderNames := Older(reports)
-	out.Older = int(older)
-	out.OlderNames = olderNames
-	out.Unresolved, out.UnresolvedNames = d.unresolved()
-	return out
-}
-
-// lastingFailures returns the failures of sources that have outlasted their grace period. While no agent gets policies,
-// there is no grace period.
-func (d *Controller) lastingFailures() []string {
-	if d.unread() {
-		return d.sourceFailures(0)
-	}
-	return d.sourceFailures(health.Grace("policy.failing"))
-}
-
-// Problems is the health check of the key sets, and of the failures that Status does not report yet. d may be nil.
-func (d *Controller) Problems() []health.Finding {
-	if d == nil {
-		return nil
-	}
-	all := health.RetryingExcept(d.sourceFailures(0), d.lastingFailures())
-	if why := d.unwritten(0); why != "" && d.unwritten(health.Grace("policy.unwritten")) == "" {
-		all = append(all, health.Retrying(why)...)
-	}
-	return append(all,
-		health.Warn("policy.jwks", "policies", "reject tokens whose keys cannot be fetched", d.missingKeys()...)...)
-}
-
-// unresolved counts the objects with unresolved references, and describes the first few.
-func (d *Controller) unresolved() (n int, some []string) {
-	if d.unread() || !d.intake.hasReferences() {
-		return 0, nil
-	}
-	for _, s := range d.views.Statuses(nil) {
-		if len(s.Unresolved) == 0 {
-			continue
-		}
-		n++
-		if len(some) < maxNamed {
-			some = append(some, text.Shorten(fmt.Sprintf("%s: %s", s.Ref, s.Unresolved[0]), maxMessage))
-		}
-	}
-	return n, some
-}
-
-// register registers the metrics.
-func (d *Controller) register() {
-	d.intake.declareLimits(d.env.Metrics)
-	gauge := func(name, help string, value func() float64) {
-		d.env.Metrics.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, value))
-	}
-	gauge("chancery_policy_objects", "Policy objects read from all sources.", func() float64 {
-		n, _ := d.intake.Counted()
-		return float64(n)
-	})
-	gauge("chancery_policy_invalid", "Invalid policy objects. Their last valid version applies; without one they deny.",
-		func() float64 {
-			_, invalid := d.intake.Counted()
-			return float64(len(invalid))
-		})
-	gauge("chancery_policy_unread", "1 until every policy source has synced, else 0. Agents get no policies meanwhile.",
-		func() float64 { return process.Truth(d.unread()) })
-	gauge("chancery_policy_failing",
-		"Policy files and resource kinds that cannot be read. Cached data is used for them.",
-		func() float64 { return float64(len(d.failures(0))) })
-	gauge("chancery_policy_workloads", "Workloads for which agents subscribe to policies.",
-		func() float64 { return float64(d.views.Subscribed()) })
-	gauge("chancery_policy_rejected", "Workloads whose proxies reject their compiled policies.", func() float64 {
-		n, _ := Rejected(d.problems())
-		return float64(n)
-	})
-	gauge("chancery_policy_older", "Workloads whose agents reject this server's policies because they have newer ones.",
-		func() float64 {
-			n, _ := Older(d.problems())
-			return float64(n)
-		})
-	d.env.Metrics.MustRegister(prometheus.NewCounterFunc(prometheus.CounterOpts{
-		Name: "chancery_policy_sets_total", Help: "Recomputations of a workload's policy set.",
-	}, func() float64 { return float64(d.views.Touched()) }))
 }

@@ -12,15 +12,15 @@ import (
 // answers.
 type cohortList struct {
 	*chanceryv1.WorkloadCohorts
-	index map[*members]int
+	index map[*cohortMembers]int
 }
 
 func newCohortList() *cohortList {
-	return &cohortList{new(chanceryv1.WorkloadCohorts), map[*members]int{}}
+	return &cohortList{new(chanceryv1.WorkloadCohorts), map[*cohortMembers]int{}}
 }
 
 // verdicts returns the verdicts on an object, and lists the cohorts that they refer to.
-func (l *cohortList) verdicts(sources []*coverage) (all []enforcement.CohortVerdict) {
+func (l *cohortList) verdicts(sources []*objectCoverage) (all []enforcement.CohortVerdict) {
 	for _, o := range sources {
 		for _, p := range o.parts {
 			if p.outside {
@@ -33,7 +33,7 @@ func (l *cohortList) verdicts(sources []*coverage) (all []enforcement.CohortVerd
 }
 
 // add lists a cohort if it is new, and returns its index in the list.
-func (l *cohortList) add(m *members) int {
+func (l *cohortList) add(m *cohortMembers) int {
 	if i, ok := l.index[m]; ok {
 		return i
 	}

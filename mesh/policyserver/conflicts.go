@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -12,22 +11,30 @@ import (
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/linkerd"
-	"github.com/chancery-project/chancery/sync/hub"
+	"github.com/chancery-project/chancery/policy/percluster"
 )
 
-// This file reports where the objects of several clusters meet.
+// Clusters reports where the objects of several clusters meet.
+type Clusters struct {
+	attachers *percluster.Attachers
+	intake    *Intake
+
+	mu        sync.Mutex // guards the cache of differingObjects, which follows
+	version   uint64     // of the intake
+	differing map[policy.Ref][]string
+}
 
 // Conflicts describes the objects on which clusters disagree, and those that restrict another cluster's workloads. Both
-// lists are sorted. d may be nil.
-func (d *Controller) Conflicts() (conflicts, inherited []string) {
-	if d == nil || (!d.views.Inherits() && len(d.views.Unassigned()) == 0) {
+// lists are sorted.
+func (c *Clusters) Conflicts() (conflicts, inherited []string) {
+	if !c.attachers.Inherits() && len(c.attachers.Unassigned()) == 0 {
 		return nil, nil
 	}
-	differing := d.namesakes.of(d.intake)
+	differing := c.differingObjects()
 	for ref, sources := range differing {
 		conflicts = append(conflicts, fmt.Sprintf("%s differs between %s", ref, strings.Join(sources, " and ")))
 	}
-	for e, n := range d.views.Effects() {
+	for e, n := range c.attachers.Effects() {
 		workloads := fmt.Sprintf("%s of cluster %s", text.Count(n, "workload"), e.Cluster)
 		if e.Inherited {
 			inherited = append(inherited, fmt.Sprintf("%s restricts %s", e.Ref, workloads))
@@ -41,64 +48,37 @@ func (d *Controller) Conflicts() (conflicts, inherited []string) {
 	return conflicts, inherited
 }
 
-// clustersAgree reports whether all clusters have the same objects.
-func (d *Controller) clustersAgree() bool {
-	n := len(d.views.Clusters())
+// agree reports whether all clusters have the same objects.
+func (c *Clusters) agree() bool {
+	n := len(c.attachers.Clusters())
 	if n == 0 {
 		return true
 	}
-	for _, versions := range d.intake.versions() {
+	for _, versions := range c.intake.versions() {
 		if len(versions) < n {
 			return false
 		}
 	}
-	return len(d.namesakes.of(d.intake)) == 0
+	return len(c.differingObjects()) == 0
 }
 
-// namesakes caches the objects whose contents differ between clusters.
-type namesakes struct {
-	mu        sync.Mutex // guards the rest
-	version   uint64     // of the intake
-	differing map[policy.Ref][]string
-}
-
-// of returns, for each object whose contents differ between clusters, the first two sources that disagree. The result
-// is read-only.
-func (n *namesakes) of(in *Intake) map[policy.Ref][]string {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	if version := in.Version(); version != n.version {
-		n.version = version
-		n.differing = map[policy.Ref][]string{}
-		for ref, versions := range in.versions() {
+// differingObjects returns, for each object whose contents differ between clusters, the first two sources that
+// disagree. The result is read-only.
+func (c *Clusters) differingObjects() map[policy.Ref][]string {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if version := c.intake.Version(); version != c.version {
+		c.version = version
+		c.differing = map[policy.Ref][]string{}
+		for ref, versions := range c.intake.versions() {
 			for _, v := range versions[1:] {
-				if n.differing[ref] == nil && contentOf(ref, v.raw) != contentOf(ref, versions[0].raw) {
-					n.differing[ref] = []string{versions[0].source, v.source}
+				if c.differing[ref] == nil && contentOf(ref, v.raw) != contentOf(ref, versions[0].raw) {
+					c.differing[ref] = []string{versions[0].source, v.source}
 				}
 			}
 		}
 	}
-	return n.differing
-}
-
-type sourceVersion struct {
-	source string
-	raw    []byte
-}
-
-// versions returns each cluster's version of each object, sorted by source.
-func (in *Intake) versions() map[policy.Ref][]sourceVersion {
-	in.mu.Lock()
-	defer in.mu.Unlock()
-	all := map[policy.Ref][]sourceVersion{}
-	for _, source := range slices.Sorted(maps.Keys(in.objects)) {
-		for ref, k := range in.objects[source] {
-			if source != sourceFiles {
-				all[ref] = append(all[ref], sourceVersion{source, k.inEffect.json})
-			}
-		}
-	}
-	return all
+	return c.differing
 }
 
 // contentOf returns the parts of an object that decide its effect, in a canonical form.
@@ -112,20 +92,4 @@ func contentOf(ref policy.Ref, data []byte) string {
 	}
 	spec, _ := json.Marshal(o.Spec) // it was decoded from JSON
 	return cmp.Or(o.Metadata.Annotations["istio.io/dry-run"], "false") + string(spec)
-}
-
-// rollouts returns a function that gives the Rollout of each object of a source. It counts only the agents of the
-// clusters that own the source, and caches its results.
-func (d *Controller) rollouts(reports []hub.PolicyReport) func(source string) map[policy.Ref]*Rollout {
-	required := d.intake.required()
-	bySource := map[string]map[policy.Ref]*Rollout{}
-	return func(source string) map[policy.Ref]*Rollout {
-		source = intakeSource(source)
-		if bySource[source] == nil {
-			bySource[source] = rolloutOf(slices.DeleteFunc(slices.Clone(reports), func(r hub.PolicyReport) bool {
-				return !d.views.Owns(r.Workload.Cluster, source)
-			}), required)
-		}
-		return bySource[source]
-	}
 }

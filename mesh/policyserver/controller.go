@@ -5,10 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"slices"
-	"strings"
-	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -19,24 +15,19 @@ import (
 	"github.com/chancery-project/chancery/csr/clusters"
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/limits"
-	"github.com/chancery-project/chancery/kube"
+	"github.com/chancery-project/chancery/kube/events"
 	"github.com/chancery-project/chancery/kube/podwatch"
 	"github.com/chancery-project/chancery/kube/webhook"
-	"github.com/chancery-project/chancery/mesh/linkerd/pods"
-	"github.com/chancery-project/chancery/mesh/policyserver/watch"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/attach"
-	"github.com/chancery-project/chancery/policy/istio"
-	"github.com/chancery-project/chancery/policy/jwt/fetch"
 	"github.com/chancery-project/chancery/policy/linkerd"
 	"github.com/chancery-project/chancery/policy/parse"
 	"github.com/chancery-project/chancery/policy/percluster"
-	"github.com/chancery-project/chancery/rotate/planner"
 	"github.com/chancery-project/chancery/sync/hub"
 	"github.com/chancery-project/chancery/trust"
 )
 
-// Authority is a server's view of its CA.
+// Authority is what a Controller needs of the server's CA.
 type Authority interface {
 	webhook.Authority
 	// Document returns the newest version, and NextDocument a channel that is closed when there is another.
@@ -54,7 +45,7 @@ type Env struct {
 	Federated  func() []trust.Domain
 	ActorOf    access.ActorFunc
 	RecordRead access.RecordReadFunc
-	Naming     interface{ Pods() []policy.Workload } // knows pods besides the subscribed workloads
+	Naming     interface{ Pods() []policy.Workload } // knows further pods; nil without secure naming
 	KeysFile   string                                // JWKS cache
 	GoodFile   string                                // last valid version of each object
 	Logger     *slog.Logger
@@ -70,229 +61,210 @@ type Env struct {
 	Clusters []clusters.Config
 }
 
-// Controller keeps policies up to date and reports their status. It is nil if policies are not configured.
+// Controller assembles and runs the policies of a server. Sources pass their objects to the intake, and from those the
+// attachers compute each workload's set. Its other parts report on them.
 type Controller struct {
-	denied      []policy.Value // the revoked identities; see denyRevoked
-	listing     sync.Mutex     // held while addClusters lists
-	env         Env
-	settings    *Settings
-	views       *percluster.Attachers // computes each workload's policy set; called the attacher elsewhere
-	fetcher     *fetch.Fetcher
-	rootsErr    error // see RootsError
-	intake      *Intake
-	files       *Watcher // may be nil
-	meshFile    *Watcher // may be nil
-	parse       parse.Parser
-	pods        *pods.Index // nil without the group `linkerd`, or without clusters
-	podSources  []*pods.Source
-	namespaces  []*namespaceWatch
-	ignored     []*ignoredKind
-	services    *kube.Watch             // nil unless Linkerd proxies are served
-	fileObjects map[string][]watch.Read // by path; owned by followFiles
-	readers     []*reader
-	revisions   ResourceVersions
-	reports     func() []hub.PolicyReport
-	problems    func() []hub.PolicyReport // only the reports of a problem
-	hook        *webhook.Server           // may be nil
-	mesh        meshes
-	duplicates  atomic.Pointer[[]string] // objects that files define twice
-	stored      string                   // the last contents written to the JWKS cache file
-	good        *LastGood
-	namesakes   namesakes
+	Reports   *AgentReports
+	Coverage  *Coverage
+	Health    *Health
+	Clusters  *Clusters
+	Migration *Migration
+	Admin     *Admin
+	// Linkerd is nil unless Linkerd proxies are served.
+	Linkerd *LinkerdProxies
 
-	installation *installation // nil unless Linkerd proxies are served
-}
-
-// sourceFiles names the file source. Cluster sources have a prefix, so they cannot collide with it.
-const sourceFiles = "files"
-
-func sourceOf(cluster string) string { return "cluster " + cluster }
-
-// intakeSource returns the source of an object, given the Source of its status, which may be a place in a file.
-func intakeSource(source string) string {
-	if strings.HasPrefix(source, sourceOf("")) {
-		return source
-	}
-	return sourceFiles
+	env       Env
+	settings  *Settings
+	parser    parse.Parser
+	attachers *percluster.Attachers
+	intake    *Intake
+	revisions ResourceVersions
+	revoked   *revocationPolicy
+	good      *LastGood
+	sources   *sources
+	ignored   ignoredKinds
+	writers   []*statusWriter // one for each of sources.readers
+	webhook   *webhook.Server // nil without policy.webhook
 }
 
 // Open creates a Controller. It contacts no API server before Run.
 func (p *Settings) Open(env Env) (*Controller, error) {
-	if p == nil {
-		return nil, nil
-	}
-	d := &Controller{
-		env: env, settings: p, fileObjects: map[string][]watch.Read{},
-		reports: func() []hub.PolicyReport { return nil }, problems: func() []hub.PolicyReport { return nil },
-	}
-	if err := d.openMesh(); err != nil {
+	mesh, err := openMeshSettings(p, env)
+	if err != nil {
 		return nil, err
 	}
-	d.openKeys()
-	var sources []percluster.Source
+	keys := openKeyCache(p, env)
+	parser := parse.Parser{DefaultNamespace: p.config.DefaultNamespace, RootNamespace: mesh.root, Linkerd: env.Linkerd}
+	listed := listSources(p, env)
+	attachers := percluster.New(percluster.Config{
+		Mesh: mesh.current(), Sources: listed, Isolated: p.config.IsolateClusters,
+		Resolver: func() attach.Resolver { return parser.Resolver() },
+	})
+	c := &Controller{
+		Reports: newAgentReports(), env: env, settings: p, parser: parser, attachers: attachers,
+		intake:  newIntake(attachers, keys.fetcher, mesh.root, env.Logger),
+		revoked: &revocationPolicy{attachers: attachers, domain: env.Domain, root: mesh.root},
+		good:    NewLastGood(env.GoodFile, env.Logger),
+	}
+	c.revoked.update(env.Authority.Document())
+	c.good.Restore(c.intake, parser.ParseJSON, collect.Map(listed, func(s percluster.Source) string { return s.Name }))
+
+	c.sources = &sources{mesh: mesh, keys: keys, intake: c.intake, attachers: attachers, reports: c.Reports}
+	if err := c.openSources(); err != nil {
+		return nil, err
+	}
+	if err := c.openReporting(); err != nil {
+		return nil, err
+	}
+	c.Health.register(env.Metrics)
+	limits.DeclareCapacity(env.Metrics, "policy_namespace_set_bytes", attachers.HeldUsage)
+	return c, nil
+}
+
+// listSources returns the sources that the attachers wait for.
+func listSources(p *Settings, env Env) (all []percluster.Source) {
 	if len(p.config.Files) > 0 {
-		sources = append(sources, percluster.Source{Name: sourceFiles})
-		d.files = NewWatcher(FilesConfig{Paths: p.config.Files, Take: d.takeFile, Gone: d.fileGone, Logger: env.Logger})
+		all = append(all, percluster.Source{Name: sourceFiles})
 	}
 	for _, c := range p.clusters {
-		sources = append(sources, percluster.Source{Name: sourceOf(c.name), Cluster: c.name})
+		all = append(all, percluster.Source{Name: sourceOf(c.name), Cluster: c.name})
 	}
-	for _, c := range d.linkerdClusters() {
-		sources = append(sources, percluster.Source{Name: namespacesOf(c.name), Cluster: c.name, Namespaces: true})
+	for _, c := range linkerdClusters(p, env) {
+		all = append(all, percluster.Source{Name: namespacesOf(c.name), Cluster: c.name, Namespaces: true})
 	}
-	d.parse = parse.Parser{
-		DefaultNamespace: p.config.DefaultNamespace, RootNamespace: d.mesh.root, Linkerd: env.Linkerd,
-	}
-	d.views = percluster.New(percluster.Config{
-		Mesh: d.meshNow(), Sources: sources, Isolated: p.config.IsolateClusters,
-		Resolver: func() attach.Resolver { return d.parse.Resolver() },
-	})
-	d.intake = newIntake(d.views, d.fetcher)
-	d.intake.limit(d.mesh.root, env.Logger)
-	d.denyRevoked()
-	d.good = NewLastGood(env.GoodFile, env.Logger)
-	names := collect.Map(sources, func(s percluster.Source) string { return s.Name })
-	d.good.Restore(d.intake, d.parse.ParseJSON, names)
-	if err := d.openClusters(); err != nil {
-		return nil, err
-	}
-	if err := d.openPods(); err != nil {
-		return nil, err
-	}
-	if err := errors.Join(d.openNamespaces(), d.openInstallation()); err != nil {
-		return nil, err
-	}
-	if err := d.openHook(); err != nil {
-		return nil, err
-	}
-	d.register()
-	limits.DeclareCapacity(env.Metrics, "policy_namespace_set_bytes", d.views.HeldUsage)
-	return d, nil
+	return all
 }
 
-func (d *Controller) istioOptions() istio.Options {
-	return istio.Options{DefaultNamespace: d.parse.DefaultNamespace, RootNamespace: d.parse.RootNamespace}
+// openSources prepares the watches of the files and of the clusters.
+func (c *Controller) openSources() (err error) {
+	env := c.env
+	s := c.sources
+	if paths := c.settings.config.Files; len(paths) > 0 {
+		s.files = newFileSource(paths, env, c.parser, c.intake)
+	}
+	for i, one := range c.settings.clusters {
+		api, err := env.PodWatch.API(one.name, one.kubeconfig)
+		if err != nil {
+			return fmt.Errorf("policy.clusters[%d]: %w", i, err)
+		}
+		r, err := newClusterReader(one, api, c.parser, c.intake, &c.revisions, env.Logger)
+		if err != nil {
+			return fmt.Errorf("policy.clusters[%d]: %w", i, err)
+		}
+		s.readers = append(s.readers, r)
+		c.ignored = append(c.ignored, watchIgnored(env, one.name, api)...)
+	}
+
+	withLinkerd := linkerdClusters(c.settings, env)
+	s.pods, err = openPodSource(withLinkerd, env)
+	if err != nil {
+		return err
+	}
+	s.namespaces, err = openNamespaces(withLinkerd, env, c.parser, c.intake)
+	if env.Proxies.Name == "" {
+		return err
+	}
+	installed, installedErr := openInstallation(env, s.pods.index)
+	c.Linkerd = &LinkerdProxies{env: env, attachers: c.attachers, pods: s.pods.index, installation: installed}
+	s.linkerd = c.Linkerd
+	return errors.Join(err, installedErr)
 }
 
-// Subscribe returns the source from which agents get a workload's policies. It is zero if policies are not configured.
-func (d *Controller) Subscribe() hub.PolicySource {
-	if d == nil {
-		return hub.PolicySource{}
+// openReporting creates the parts that report on the sources' objects: to clusters, to admins and as health.
+func (c *Controller) openReporting() (err error) {
+	env := c.env
+	s := c.sources
+	c.Coverage = &Coverage{reports: c.Reports, ignored: c.ignored, hasLinkerd: env.Linkerd != nil, input: surveyInput{
+		attachers: c.attachers, intake: c.intake, pods: s.pods, domain: env.Domain, root: s.mesh.root,
+		linkerdCluster: env.Proxies.Name,
+	}}
+	statuses := &objectStatuses{
+		attachers: c.attachers, intake: c.intake, pods: s.pods, coverage: c.Coverage, reports: c.Reports,
 	}
-	return hub.PolicySource{Subscribe: d.checkingWaypoints(d.follow), At: d.revisions.At}
-}
-
-// Views returns the policies of each cluster, or nil if policies are not configured.
-func (d *Controller) Views() *percluster.Attachers {
-	if d == nil {
-		return nil
+	for _, r := range s.readers {
+		c.writers = append(c.writers,
+			&statusWriter{reader: r, statuses: statuses, isLeader: env.Authority.IsLeader, logger: env.Logger})
 	}
-	return d.views
-}
-
-// SetReports sets the sources of the agents' policy reports: of all, and a cheaper one for health checks, which need
-// only the reports of a problem. Call it before Run.
-func (d *Controller) SetReports(all, problems func() []hub.PolicyReport) {
-	if d != nil {
-		d.reports = all
-		d.problems = problems
+	if config := c.settings.webhook; config != nil {
+		caller := c.settings.clusters[c.settings.webhookOf]
+		v := &validator{env: env, cluster: caller.name, parser: c.parser, mesh: s.mesh, coverage: c.Coverage}
+		c.webhook, err = openWebhook(config, caller, v)
+		if err != nil {
+			return err
+		}
 	}
-}
-
-// Former returns the objects that name identities of a trust domain, for a migration that leaves it.
-func (d *Controller) Former(from trust.Domain) []planner.Use {
-	if d == nil {
-		return nil
+	c.Clusters = &Clusters{attachers: c.attachers, intake: c.intake}
+	c.Migration = &Migration{attachers: c.attachers, intake: c.intake, mesh: s.mesh}
+	c.Health = &Health{
+		sources: s, intake: c.intake, attachers: c.attachers, reports: c.Reports, coverage: c.Coverage,
+		ignored: c.ignored, writers: c.writers, webhook: c.webhook, clusters: c.settings.clusters,
+		hasLinkerd: env.Linkerd != nil,
 	}
-	return FormerUses(d.intake.Objects(), from)
+	c.Admin = &Admin{
+		actorOf: env.ActorOf, recordRead: env.RecordRead, parser: c.parser, sources: s, intake: c.intake,
+		attachers: c.attachers, statuses: statuses, clusters: c.Clusters, ignored: c.Health.Ignored,
+		lister: &clusterLister{clusters: env.Clusters, podWatch: env.PodWatch},
+	}
+	return nil
 }
 
 // Run keeps policies up to date until ctx is canceled.
-func (d *Controller) Run(ctx context.Context) error {
-	if d == nil {
-		return nil
-	}
+func (c *Controller) Run(ctx context.Context) error {
+	s := c.sources
 	g, ctx := errgroup.WithContext(ctx)
-	if d.files != nil {
-		g.Go(func() error { return d.followFiles(ctx) })
+	if s.files != nil {
+		g.Go(func() error { return s.files.run(ctx) })
 	}
-	for _, r := range d.readers {
-		g.Go(func() error { return r.run(ctx) })
+	for _, w := range c.writers {
+		g.Go(func() error { return w.run(ctx) })
 	}
-	for _, s := range d.podSources {
-		g.Go(func() error { return s.Run(ctx) })
+	for _, w := range s.pods.watches {
+		g.Go(func() error { return w.Run(ctx) })
 	}
 	watch := func(run func(context.Context)) { g.Go(func() error { run(ctx); return nil }) }
-	for _, w := range d.namespaces {
+	for _, w := range s.namespaces {
 		watch(w.Run)
 	}
-	for _, k := range d.ignored {
+	for _, k := range c.ignored {
 		watch(k.watch.Run)
 	}
-	if d.services != nil {
-		watch(d.services.Run)
+	if l := c.Linkerd; l != nil {
+		if l.services != nil {
+			watch(l.services.Run)
+		}
+		watch(l.installation.Run)
 	}
-	if d.installation != nil {
-		watch(d.installation.Run)
+	defer time.AfterFunc(clusters.StartupWait, c.intake.useStored).Stop()
+	g.Go(func() error { return s.keys.fetcher.Run(ctx) })
+	g.Go(func() error { return s.keys.follow(ctx, c.intake) })
+	g.Go(func() error { return c.good.Keep(ctx, c.intake) })
+	g.Go(func() error { return s.mesh.follow(ctx, c.attachers, c.revoked) })
+	if c.webhook != nil {
+		g.Go(func() error { return c.webhook.Run(ctx) })
 	}
-	defer time.AfterFunc(clusters.StartupWait, d.intake.useStored).Stop()
-	g.Go(func() error { return d.fetcher.Run(ctx) })
-	g.Go(func() error { return d.followKeys(ctx) })
-	g.Go(func() error { return d.good.Keep(ctx, d.intake) })
-	g.Go(func() error { return d.followMesh(ctx) })
-	g.Go(func() error { return d.hook.Run(ctx) })
 	return g.Wait()
 }
 
-// failures lists the sources that have failed for at least minAge, or have not synced.
-func (d *Controller) failures(minAge time.Duration) []string {
-	return append(d.sourceFailures(minAge), d.missingKeys()...)
+// Subscribe returns the source from which agents get a workload's policies.
+func (c *Controller) Subscribe() hub.PolicySource {
+	pods := c.sources.pods
+	follow := func(w policy.Workload) hub.PolicySubscription { return pods.subscribe(c.attachers, w) }
+	return hub.PolicySource{Subscribe: c.settings.checkingWaypoints(c.env.Logger, follow), At: c.revisions.At}
 }
 
-// sourceFailures returns the same as failures, except for the JWKS that cannot be fetched.
-func (d *Controller) sourceFailures(minAge time.Duration) (all []string) {
-	if d.files != nil {
-		all = append(all, d.files.Failures(minAge)...)
-		if len(all) == 0 && !d.files.Synced() {
-			all = append(all, "files: not synced yet")
+// Attachers returns the policies of each cluster.
+func (c *Controller) Attachers() *percluster.Attachers { return c.attachers }
+
+// Webhook returns the admission webhook, or nil if it is not configured.
+func (c *Controller) Webhook() *webhook.Server { return c.webhook }
+
+// Notices returns a function that lists the problems of a cluster's objects, for their authors. The function is not
+// safe for concurrent use.
+func (c *Controller) Notices(cluster string) func() []events.Notice {
+	for _, w := range c.writers {
+		if w.reader.name == cluster {
+			return (&clusterNotices{reader: w.reader, statuses: w.statuses, ignored: c.ignored}).list
 		}
 	}
-	if duplicates := d.duplicates.Load(); duplicates != nil {
-		all = append(all, *duplicates...)
-	}
-	if d.meshFile != nil {
-		all = append(all, d.meshFile.Failures(minAge)...)
-	}
-	for _, r := range d.readers {
-		all = append(all, r.failures(minAge)...)
-	}
-	for _, s := range d.podSources {
-		all = append(all, s.Failures(minAge)...)
-	}
-	for _, w := range d.namespaces {
-		all = append(all, watchFailures(w.Watch, w.source, minAge)...)
-	}
-	all = append(all, d.serviceFailures(minAge)...)
-	all = append(all, d.unserved()...)
-	closed := d.views.Closed()
-	all = append(all, closed[:min(len(closed), maxNamed)]...)
-	var outdated []string
-	for _, r := range d.problems() {
-		if r.Failure != "" {
-			outdated = append(outdated, fmt.Sprintf("workload %s of %s keeps its previous policies: %s",
-				r.Workload, r.Agent, r.Failure))
-		}
-	}
-	slices.Sort(outdated)
-	return append(all, outdated[:min(len(outdated), maxNamed)]...)
-}
-
-// serves reports whether the agents of a cluster get policies.
-func (d *Controller) serves(cluster string) bool {
-	return d.views.Known(cluster) && (d.pods == nil || d.pods.Listed(cluster))
-}
-
-// unread reports whether no agent gets policies yet.
-func (d *Controller) unread() bool {
-	return !d.serves("") && !slices.ContainsFunc(d.views.Clusters(), d.serves)
+	return func() []events.Notice { return nil }
 }

@@ -7,38 +7,39 @@ import (
 	"github.com/chancery-project/chancery/kube/events"
 )
 
-// Notices returns a function that lists the problems of a cluster's objects, for their authors. Not every object gets
-// a status: another controller may own it, or its CRD may have none. d may be nil. The function is not safe for
-// concurrent use.
-func (d *Controller) Notices(cluster string) func() []events.Notice {
-	if d == nil {
-		return func() []events.Notice { return nil }
-	}
-	i := slices.IndexFunc(d.readers, func(r *reader) bool { return r.name == cluster })
-	var all []events.Notice
-	var lastInputs [3]uint64
-	var computedAt time.Time
-	return func() []events.Notice {
-		if i < 0 || !d.readers[i].synced() {
-			return nil
-		}
-		// Statuses are costly, so they are computed only after a change of their inputs. Those that change with pods
-		// alone can wait for writeAgain.
-		r := d.readers[i]
-		inputs := [3]uint64{r.changes.Load(), d.intake.Version(), d.surveyed().digest()}
-		if inputs != lastInputs || time.Since(computedAt) > writeAgain {
-			all = r.notices()
-			lastInputs = inputs
-			computedAt = time.Now()
-		}
-		return slices.Concat(all, d.ignoredIn(cluster))
-	}
+// clusterNotices lists the problems of one cluster's objects, for their authors. Not every object gets a status:
+// another controller may own it, or its CRD may have none. It is not safe for concurrent use.
+type clusterNotices struct {
+	reader   *clusterReader
+	statuses *objectStatuses
+	ignored  ignoredKinds
+
+	cached     []events.Notice // the result of compute
+	lastInputs [3]uint64
+	computedAt time.Time
 }
 
-// notices returns a notice for each of the cluster's objects that is invalid or has warnings.
-func (r *reader) notices() (all []events.Notice) {
-	d := r.controller
-	for _, s := range d.cover(d.views.StatusesOf(r.name, d.knownPods())) {
+// list returns the notices, or nil until the cluster has synced.
+func (c *clusterNotices) list() []events.Notice {
+	if !c.reader.synced() {
+		return nil
+	}
+	// Statuses are costly, so they are computed only after a change of their inputs. Those that change with pods alone
+	// can wait for writeAgain.
+	coverage := c.statuses.coverage
+	inputs := [3]uint64{c.reader.changes.Load(), c.statuses.intake.Version(), coverage.current().digest()}
+	if inputs != c.lastInputs || time.Since(c.computedAt) > writeAgain {
+		c.cached = c.compute()
+		c.lastInputs = inputs
+		c.computedAt = time.Now()
+	}
+	return slices.Concat(c.cached, c.ignored.notices(c.reader.name, coverage.leftToIstio))
+}
+
+// compute returns a notice for each of the cluster's objects that is invalid or has warnings.
+func (c *clusterNotices) compute() (all []events.Notice) {
+	r := c.reader
+	for _, s := range c.statuses.coverage.cover(c.statuses.keptIn(r.name)) {
 		if s.Source != r.source || (s.Accepted && len(s.Warnings) == 0) {
 			continue
 		}
@@ -48,7 +49,7 @@ func (r *reader) notices() (all []events.Notice) {
 		if !known {
 			continue
 		}
-		switch noFallback, _ := d.intake.describe(r.source, s.Ref); {
+		switch noFallback, _ := r.intake.describe(r.source, s.Ref); {
 		case s.Accepted:
 			n.Reason = events.Warning
 			n.Message = events.Message("", s.Warnings)

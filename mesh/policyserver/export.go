@@ -17,6 +17,7 @@ import (
 	"github.com/chancery-project/chancery/health/enforcement"
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/policy/lint"
 	"github.com/chancery-project/chancery/policy/parse"
 )
 
@@ -25,42 +26,42 @@ const maxExported = 48 << 20
 
 // ExportPolicies returns the objects in effect, the mesh settings and the workloads, so that a command can evaluate the
 // server's policies itself. A query selects among the workloads, or asks for a summary of their coverage instead.
-func (d *Controller) ExportPolicies(
+func (a *Admin) ExportPolicies(
 	ctx context.Context, req *chanceryv1.ExportPoliciesRequest,
 ) (*chanceryv1.ExportPoliciesResponse, error) {
-	if err := d.admit(ctx, "policies exported"); err != nil {
+	if err := a.admit(ctx, "policies exported"); err != nil {
 		return nil, err
 	}
-	cluster, err := d.exportedCluster(ctx)
+	cluster, err := a.exportedCluster(ctx)
 	if err != nil {
 		return nil, err
 	}
-	text, err := json.Marshal(d.meshNow())
+	text, err := json.Marshal(a.sources.mesh.current())
 	if err != nil {
 		return nil, status.Error(codes.Internal, err.Error())
 	}
 	resp := &chanceryv1.ExportPoliciesResponse{
-		Mesh: text, Generation: d.views.Generation(), Objects: d.intake.Raw(),
-		DefaultNamespace: d.settings.config.DefaultNamespace, SourceErrors: d.failures(0),
+		Mesh: text, Generation: a.attachers.Generation(), Objects: a.intake.Raw(),
+		DefaultNamespace: a.parser.DefaultNamespace, SourceErrors: a.sources.failures(0),
 	}
-	withPods := func(all iter.Seq[policy.Workload]) iter.Seq[policy.Workload] { return d.withWatched(cluster, all) }
+	withPods := func(all iter.Seq[policy.Workload]) iter.Seq[policy.Workload] { return a.withWatched(cluster, all) }
 	if cluster != "" {
-		resp.Objects = d.intake.raw(func(source string) bool { return d.views.Owns(cluster, source) })
-	} else if !d.clustersAgree() {
-		resp.SourceErrors = append(resp.SourceErrors, parse.ClustersDiffer+strings.Join(d.views.Clusters(), ", "))
+		resp.Objects = a.intake.raw(func(source string) bool { return a.attachers.Owns(cluster, source) })
+	} else if !a.clusters.agree() {
+		resp.SourceErrors = append(resp.SourceErrors, parse.ClustersDiffer+strings.Join(a.attachers.Clusters(), ", "))
 	}
-	resp.Linkerd, err = json.Marshal(d.parse.LinkerdSettings())
+	resp.Linkerd, err = json.Marshal(a.parser.LinkerdSettings())
 	if err != nil {
 		return nil, status.Error(codes.Internal, err.Error())
 	}
 	var pods []policy.Workload
-	noticesOf := d.notifier()
+	noticesOf := a.statuses.coverage.notifier()
 	if q := req.GetQuery(); q == nil {
-		pods = slices.Collect(withPods(slices.Values(d.views.Workloads())))
+		pods = slices.Collect(withPods(slices.Values(a.attachers.Workloads())))
 	} else if q.WantCoverage {
-		resp.Summary = paging.CoverWorkloads(withPods(d.views.AllWorkloads()), resp.Objects, d.views.Preview, noticesOf)
+		resp.Summary = paging.CoverWorkloads(withPods(a.attachers.AllWorkloads()), resp.Objects, a.attachers.Preview, noticesOf)
 	} else {
-		pods, resp.Summary, err = paging.SelectWorkloads(q, withPods(d.views.AllWorkloads()), resp.Objects)
+		pods, resp.Summary, err = paging.SelectWorkloads(q, withPods(a.attachers.AllWorkloads()), resp.Objects)
 		if err != nil {
 			return nil, status.Error(codes.InvalidArgument, err.Error())
 		}
@@ -89,19 +90,19 @@ func (d *Controller) ExportPolicies(
 }
 
 // exportedCluster returns the cluster whose own objects and workloads a call asks for, or "" for those of all.
-func (d *Controller) exportedCluster(ctx context.Context) (cluster string, _ error) {
+func (a *Admin) exportedCluster(ctx context.Context) (cluster string, _ error) {
 	asked := metadata.ValueFromIncomingContext(ctx, parse.ClusterHeader)
-	all := d.views.Clusters()
+	all := a.attachers.Clusters()
 	if len(asked) > 0 && len(all) > 0 {
 		if cluster = asked[0]; !slices.Contains(all, cluster) {
 			return "", status.Errorf(codes.InvalidArgument, "cluster %.80q has no policies of its own; these do: %s",
 				cluster, strings.Join(all, ", "))
 		}
 	}
-	if d.unread() || (cluster != "" && !d.serves(cluster)) {
-		return "", status.Errorf(codes.FailedPrecondition, "policy sources are not synced yet: %q", d.failures(0))
+	if a.sources.unread() || (cluster != "" && !a.sources.serves(cluster)) {
+		return "", status.Errorf(codes.FailedPrecondition, "policy sources are not synced yet: %q", a.sources.failures(0))
 	}
-	if cluster != "" && d.views.Inherits() {
+	if cluster != "" && a.attachers.Inherits() {
 		return cluster, grpc.SetHeader(ctx, metadata.Pairs(parse.InheritsHeader, "true"))
 	}
 	return cluster, nil
@@ -109,8 +110,8 @@ func (d *Controller) exportedCluster(ctx context.Context) (cluster string, _ err
 
 // withWatched iterates over the workloads that agents subscribe to, and then over the other watched pods. A cluster
 // other than "" selects among them.
-func (d *Controller) withWatched(cluster string, subscribed iter.Seq[policy.Workload]) iter.Seq[policy.Workload] {
-	watched := d.knownPods()
+func (a *Admin) withWatched(cluster string, subscribed iter.Seq[policy.Workload]) iter.Seq[policy.Workload] {
+	watched := a.sources.pods.known()
 	if len(watched) == 0 && cluster == "" {
 		return subscribed
 	}
@@ -132,4 +133,37 @@ func (d *Controller) withWatched(cluster string, subscribed iter.Seq[policy.Work
 			}
 		}
 	}
+}
+
+// ExportCheckInput answers a call of ExportPolicies that asks for a CheckInput. more adds the part of the service
+// registry, for a cluster or, with "", for all. It is nil without the group `mesh`.
+func (a *Admin) ExportCheckInput(
+	ctx context.Context, more func(cluster string, to *CheckInput),
+) (*chanceryv1.ExportPoliciesResponse, error) {
+	if err := a.admit(ctx, "policies exported"); err != nil {
+		return nil, err
+	}
+	cluster, err := a.exportedCluster(ctx)
+	if err != nil {
+		return nil, err
+	}
+	in := new(CheckInput)
+	ignored, unknown := a.ignored()
+	in.Notes = unknown
+	in.Warn(lint.Ignored, slices.Concat(ignored, a.sources.fileWarnings())...)
+	a.lister.add(ctx, cluster, in)
+	if more != nil {
+		more(cluster, in)
+	}
+	data, err := json.Marshal(in)
+	if err == nil && len(data) > maxExported {
+		in.Objects = nil
+		in.Notes = append(in.Notes, "the server's pods and Services are too large to export, so ports were not "+
+			"checked; add --kubeconfig")
+		data, err = json.Marshal(in)
+	}
+	if err != nil {
+		return nil, status.Error(codes.Internal, err.Error())
+	}
+	return &chanceryv1.ExportPoliciesResponse{CheckInput: data}, nil
 }

@@ -64,8 +64,8 @@ type part struct {
 	refused error // Take's error for the version with this sum
 }
 
-// found is a source and the configured path that leads to it.
-type found struct {
+// listedSource is a source and the configured path that leads to it.
+type listedSource struct {
 	manifests.Source
 	path string
 }
@@ -151,8 +151,8 @@ func (w *Watcher) Poll() (changed bool) {
 }
 
 // list returns the existing sources by name, and the paths that could not be listed.
-func (w *Watcher) list() (sources map[string]found, failedPaths map[string]bool) {
-	sources = map[string]found{}
+func (w *Watcher) list() (sources map[string]listedSource, failedPaths map[string]bool) {
+	sources = map[string]listedSource{}
 	failedPaths = map[string]bool{}
 	count := 0
 	for _, path := range w.config.Paths {
@@ -169,7 +169,7 @@ func (w *Watcher) list() (sources map[string]found, failedPaths map[string]bool)
 		}
 		for _, s := range all {
 			if _, twice := sources[s.Name]; !twice {
-				sources[s.Name] = found{s, path}
+				sources[s.Name] = listedSource{s, path}
 			}
 		}
 	}

@@ -30,22 +30,6 @@ type FileSources struct {
 	Sidecars bool
 }
 
-// Files returns the paths of policy.files. p may be nil.
-func (p *Settings) Files() []string {
-	if p == nil {
-		return nil
-	}
-	return p.config.Files
-}
-
-// review records the documents of a policy file that are not enforced.
-func (d *Controller) review(file string, docs []yamldoc.Document) {
-	if sources := d.env.MeshFiles; d.files != nil {
-		sources.Policy = d.settings.Files()
-		d.files.Review(file, docs, sources)
-	}
-}
-
 // why explains that the server does not enforce a document of a file, or returns "".
 func (s FileSources) why(file string, d yamldoc.Document) string {
 	kind := registry.KindOf(unenforced.MeshKinds(), registry.Typed(d))
@@ -118,11 +102,8 @@ func (w *Watcher) warn(file string, current fileWarnings) {
 	w.warnings[file] = current
 }
 
-// Warnings describes the objects of the loaded files that are not enforced. w may be nil.
+// Warnings describes the objects of the loaded files that are not enforced.
 func (w *Watcher) Warnings() (all []string) {
-	if w == nil {
-		return nil
-	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	total := 0
@@ -138,11 +119,8 @@ func (w *Watcher) Warnings() (all []string) {
 	return all
 }
 
-// Ignored returns those of the Warnings that concern a restriction. w may be nil.
+// Ignored returns those of the Warnings that concern a restriction.
 func (w *Watcher) Ignored() (all []string) {
-	if w == nil {
-		return nil
-	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, one := range w.warnings {

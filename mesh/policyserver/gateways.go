@@ -10,103 +10,120 @@ import (
 	"github.com/chancery-project/chancery/policy/gateway"
 )
 
-// This file finds the policies that an Envoy has, but cannot enforce as written at the edge of the mesh.
-
-const fixProxies = "; declare how many proxies stand in front with the label " + gateway.ProxiesLabel
-
-// edge is a cohort's workload as clients outside the mesh meet it.
-type edge struct {
-	gateway.Edge
-	set *policy.Set
-	// opaque has the ports on which a gateway's proxy sees no HTTP, and whether they may carry HTTPS.
-	opaque map[uint16]bool
+// edgeProxy is a workload's Envoy as clients outside the mesh meet it. It finds the policies that the Envoy has, but
+// cannot enforce as written: those that need the client's address, and those that need HTTP where it sees none.
+type edgeProxy struct {
+	labels           gateway.Edge // what the workload's labels say about its place
+	acceptsPlaintext bool         // some port is not STRICT
+	// nonHTTPPorts has the ports on which a gateway's proxy sees no HTTP. Those with policy.ProtocolTLS may carry
+	// HTTPS, and the others have policy.ProtocolOpaque.
+	nonHTTPPorts map[uint16]policy.Protocol
 }
 
-// edgeOf returns nil if the cohort has no Envoy that an agent serves. set may be nil.
-func (s *survey) edgeOf(c cohort, set *policy.Set) *edge {
-	if set == nil || !c.enforcer.HasAgent() {
-		return nil
-	}
+// newEdgeProxy describes the Envoy of the workload that has a set. servicePorts returns the non-HTTP ports that a pod's
+// Services declare. If it is nil, the proxy is taken to see HTTP on all ports.
+func newEdgeProxy(
+	cluster string, set *policy.Set, servicePorts func(cluster, namespace, pod string) map[uint16]policy.Protocol,
+) *edgeProxy {
 	w := &set.Workload
-	e := &edge{Edge: w.Edge(), set: set, opaque: map[uint16]bool{}}
-	if !e.Gateway || s.mesh.proxies.OpaquePorts == nil {
+	modes := slices.AppendSeq([]policy.Mode{set.Peer.Mode}, maps.Values(set.Peer.Ports))
+	e := &edgeProxy{
+		labels:           w.Edge(),
+		acceptsPlaintext: slices.ContainsFunc(modes, func(m policy.Mode) bool { return m != policy.Strict }),
+		nonHTTPPorts:     map[uint16]policy.Protocol{},
+	}
+	if !e.labels.Gateway || servicePorts == nil {
 		return e
 	}
-	maps.Copy(e.opaque, s.mesh.proxies.OpaquePorts(c.cluster, w.Namespace, w.Name))
-	for _, p := range set.Ports {
+	maps.Copy(e.nonHTTPPorts, servicePorts(cluster, w.Namespace, w.Name))
+	for _, p := range set.Ports { // Linkerd's Servers take precedence
 		if p.Protocol == policy.ProtocolTLS || p.Protocol == policy.ProtocolOpaque {
-			e.opaque[p.Port] = p.Protocol == policy.ProtocolTLS
+			e.nonHTTPPorts[p.Port] = p.Protocol
 		}
 	}
-	maps.DeleteFunc(e.opaque, func(port uint16, _ bool) bool { return e.Terminates(port) })
+	// A proxy that terminates TLS sees the HTTP inside.
+	maps.DeleteFunc(e.nonHTTPPorts, func(port uint16, _ policy.Protocol) bool { return e.labels.Terminates(port) })
 	return e
 }
 
-// judge returns the verdict on an object. It replaces u.Verdict, which comes from the table of enforcement, if the
-// object cannot work as written at the edge. e may be nil.
-func (e *edge) judge(u use) enforcement.Verdict {
-	v := u.Verdict
-	if e == nil || u.row.Advisory || v.Gap() {
-		return v
-	}
-	outcome := enforcement.NotEnforced
-	reason := ""
-	if u.row == enforcement.Tokens {
-		for _, port := range slices.Sorted(maps.Keys(e.opaque)) {
-			if e.opaque[port] {
-				reason = seesNoHTTP(port, "it checks no token")
-				break
-			}
-		}
-	} else if u.authorization != nil {
-		outcome, reason = e.authorization(u.authorization)
-	}
-	if reason != "" {
+// correct returns the verdict v on a policy, or a gap if the policy cannot work as written at the edge. kind is the
+// policy's kind of restriction, and a is the policy if it is an authorization.
+func (e *edgeProxy) correct(
+	v enforcement.Verdict, kind *enforcement.Restriction, a *policy.Authorization,
+) enforcement.Verdict {
+	gap := func(outcome enforcement.Outcome, reason string) enforcement.Verdict {
 		v.Outcome = outcome
 		v.Reason = reason
+		return v
+	}
+	switch {
+	case kind == enforcement.Tokens:
+		if why := e.whyTokensAreUnchecked(); why != "" {
+			return gap(enforcement.NotEnforced, why)
+		}
+	case a != nil:
+		if why := e.whyRemoteIPIsUnreliable(a); why != "" {
+			return gap(enforcement.NotEnforced, why)
+		}
+		if why := e.whyHTTPRulesClose(a); why != "" {
+			return gap(enforcement.Closes, why)
+		}
 	}
 	return v
 }
 
-// authorization returns what becomes of a policy and why, or no reason if it holds as written.
-func (e *edge) authorization(a *policy.Authorization) (_ enforcement.Outcome, reason string) {
-	remote := slices.ContainsFunc(a.Rules, func(r policy.Rule) bool {
+// whyTokensAreUnchecked names the first port on which HTTPS passes through with its tokens, or returns "".
+func (e *edgeProxy) whyTokensAreUnchecked() string {
+	for _, port := range slices.Sorted(maps.Keys(e.nonHTTPPorts)) {
+		if e.nonHTTPPorts[port] == policy.ProtocolTLS {
+			return seesNoHTTP(port, "it checks no token")
+		}
+	}
+	return ""
+}
+
+// whyRemoteIPIsUnreliable says why a policy's remoteIpBlocks may not test the client's address. It returns "" if the
+// policy has none, or if they do.
+func (e *edgeProxy) whyRemoteIPIsUnreliable(a *policy.Authorization) string {
+	const fix = "; declare how many proxies stand in front with the label " + gateway.ProxiesLabel
+	testsRemoteIP := slices.ContainsFunc(a.Rules, func(r policy.Rule) bool {
 		return hasField(r, func(f policy.Field) bool { return f == policy.FieldRemoteIP })
 	})
 	switch {
-	// No rule tests remoteIpBlocks, or a valid label says how to find the client's address.
-	case !remote || (e.Declared && e.Err == nil):
-	case e.Err != nil:
-		return enforcement.NotEnforced, "remoteIpBlocks may match the direct peer, because the " + e.Err.Error()
-	case e.Gateway:
-		return enforcement.NotEnforced,
-			"the gateway trusts no X-Forwarded-For, so remoteIpBlocks matches the direct peer" + fixProxies
-	case acceptsPlaintext(&e.set.Peer):
-		return enforcement.NotEnforced,
-			"a client outside the mesh can choose its address for remoteIpBlocks with X-Forwarded-For" + fixProxies
+	case !testsRemoteIP:
+		return ""
+	case e.labels.Err != nil:
+		return "remoteIpBlocks may match the direct peer, because the " + e.labels.Err.Error()
+	case e.labels.Declared: // a valid label says how to find the client's address
+		return ""
+	case e.labels.Gateway:
+		return "the gateway trusts no X-Forwarded-For, so remoteIpBlocks matches the direct peer" + fix
+	case e.acceptsPlaintext:
+		return "a client outside the mesh can choose its address for remoteIpBlocks with X-Forwarded-For" + fix
 	}
-	for _, port := range slices.Sorted(maps.Keys(e.opaque)) {
+	return ""
+}
+
+// whyHTTPRulesClose names the first non-HTTP port that a rule with HTTP fields covers, or returns "".
+func (e *edgeProxy) whyHTTPRulesClose(a *policy.Authorization) string {
+	needsHTTP := func(f policy.Field) bool { return !policy.TCP.Sees(f) }
+	effect := "it ignores a rule's HTTP fields and matches more"
+	if a.Action == policy.Allow {
+		effect = "a rule with HTTP fields admits nothing"
+	}
+	for _, port := range slices.Sorted(maps.Keys(e.nonHTTPPorts)) {
 		for _, r := range a.Rules {
-			if !r.CoversPort(port) || !hasField(r, func(f policy.Field) bool { return !policy.TCP.Sees(f) }) {
-				continue
+			if r.CoversPort(port) && hasField(r, needsHTTP) {
+				return seesNoHTTP(port, effect)
 			}
-			if a.Action == policy.Allow {
-				return enforcement.Closes, seesNoHTTP(port, "a rule with HTTP fields admits nothing")
-			}
-			return enforcement.Closes, seesNoHTTP(port, "it ignores a rule's HTTP fields and matches more")
 		}
 	}
-	return "", ""
+	return ""
 }
 
 func seesNoHTTP(port uint16, effect string) string {
 	return fmt.Sprintf("the gateway's proxy sees no HTTP on port %d, so %s there; "+
 		"let it terminate TLS with the label %s", port, effect, gateway.HTTPSLabel)
-}
-
-func acceptsPlaintext(p *policy.PeerModes) bool {
-	modes := slices.AppendSeq([]policy.Mode{p.Mode}, maps.Values(p.Ports))
-	return slices.ContainsFunc(modes, func(m policy.Mode) bool { return m != policy.Strict })
 }
 
 func hasField(r policy.Rule, is func(policy.Field) bool) bool {

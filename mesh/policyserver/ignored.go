@@ -11,7 +11,6 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"github.com/chancery-project/chancery/kube"
-	"github.com/chancery-project/chancery/kube/dataplane"
 	"github.com/chancery-project/chancery/kube/events"
 	"github.com/chancery-project/chancery/mesh/kuma"
 	"github.com/chancery-project/chancery/mesh/registry"
@@ -20,6 +19,9 @@ import (
 )
 
 // This file finds the restrictions that Chancery does not implement.
+
+// ignoredKinds are the watches of all such kinds in all clusters.
+type ignoredKinds []*ignoredKind
 
 // ignoredKind watches one cluster's objects of a kind that is not implemented, only to warn about them. Policies do not
 // wait for this watch.
@@ -47,29 +49,30 @@ type withSpec struct {
 func (o *withSpec) DeepCopyObject() runtime.Object { return new(*o) }
 
 // configures reports whether the server configures the proxies of a cluster that an API group is meant for.
-func (d *Controller) configures(cluster, group string) bool {
+func (env Env) configures(cluster, group string) bool {
 	switch group {
 	case linkerd.Group:
-		return d.env.Proxies.Name == cluster
+		return env.Proxies.Name == cluster
 	case kuma.Group:
-		return d.env.MeshFiles.Proxies && !d.env.MeshFiles.KumaOff
+		return env.MeshFiles.Proxies && !env.MeshFiles.KumaOff
 	}
-	return d.env.MeshFiles.Proxies
+	return env.MeshFiles.Proxies
 }
 
 // watchIgnored prepares a watch of each unimplemented kind that is meant for the proxies that this server configures.
-func (d *Controller) watchIgnored(cluster string, view *kube.API) {
+func watchIgnored(env Env, cluster string, api *kube.API) (all ignoredKinds) {
 	for _, kind := range unenforced.Kinds {
-		implemented := kind.Kind == registry.Sidecars.Kind && d.env.MeshFiles.Sidecars
-		if kind.Resource == "" || implemented || !d.configures(cluster, kind.Group) {
+		implemented := kind.Kind == registry.Sidecars.Kind && env.MeshFiles.Sidecars
+		if kind.Resource == "" || implemented || !env.configures(cluster, kind.Group) {
 			continue
 		}
 		k := &ignoredKind{Kind: kind, cluster: cluster}
-		k.watch = kube.KindWatch{Optional: true, OnAbsent: k.objects.Clear, Logger: d.env.Logger.With("cluster", cluster)}
+		k.watch = kube.KindWatch{Optional: true, OnAbsent: k.objects.Clear, Logger: env.Logger.With("cluster", cluster)}
 		watched := kube.JSONKind[withSpec](kind.Group, kind.Kind, kind.Resource, kind.Version)
-		view.WatchKind(watched, &k.watch, k.newWatch)
-		d.ignored = append(d.ignored, k)
+		api.WatchKind(watched, &k.watch, k.newWatch)
+		all = append(all, k)
 	}
+	return all
 }
 
 func (k *ignoredKind) newWatch() *kube.Watch {
@@ -98,25 +101,9 @@ func (k *ignoredKind) put(o ignoredObject) {
 	}
 }
 
-// leftToIstio reports whether a namespace's objects reach Istio's sidecars, and no Envoy that an agent configures.
-// istiod then enforces them.
-func (s *survey) leftToIstio(cluster, namespace string) bool {
-	at := [2]string{cluster, namespace}
-	return s.withIstio[at] && !s.withAgent[at]
-}
-
-// recordEnvoy records a pod's proxy for leftToIstio. The root namespace's objects reach the whole cluster, so each pod
-// counts for that namespace too.
-func (s *survey) recordEnvoy(c cohort) {
-	for _, at := range [][2]string{{c.cluster, c.Namespace}, {c.cluster, s.mesh.root}} {
-		s.withIstio[at] = s.withIstio[at] || c.enforcer == dataplane.Istio
-		s.withAgent[at] = s.withAgent[at] || c.enforcer.HasAgent()
-	}
-}
-
-// hasIgnored reports whether a cluster has an object of a kind that is not implemented.
-func (d *Controller) hasIgnored() bool {
-	for _, k := range d.ignored {
+// any reports whether a cluster has an object of a kind that is not implemented.
+func (kinds ignoredKinds) any() bool {
+	for _, k := range kinds {
 		for range k.objects.Range {
 			return true
 		}
@@ -124,9 +111,11 @@ func (d *Controller) hasIgnored() bool {
 	return false
 }
 
-// ignoredIn describes a cluster's objects of the kinds that are not implemented.
-func (d *Controller) ignoredIn(cluster string) (all []events.Notice) {
-	for _, k := range d.ignored {
+// notices describes a cluster's objects, except in the namespaces whose objects istiod enforces.
+func (kinds ignoredKinds) notices(
+	cluster string, leftToIstio func(cluster, namespace string) bool,
+) (all []events.Notice) {
+	for _, k := range kinds {
 		if k.cluster != cluster {
 			continue
 		}
@@ -140,32 +129,15 @@ func (d *Controller) ignoredIn(cluster string) (all []events.Notice) {
 		}
 	}
 	slices.SortFunc(all, func(a, b events.Notice) int { return cmp.Compare(a.Message, b.Message) })
-	return slices.DeleteFunc(all, func(n events.Notice) bool { return d.surveyed().leftToIstio(cluster, n.Namespace) })
+	return slices.DeleteFunc(all, func(n events.Notice) bool { return leftToIstio(cluster, n.Namespace) })
 }
 
-// Ignored describes the restrictions in clusters, files and Istio's mesh config that have no effect, and the kinds of
-// which that is not known. d may be nil.
-func (d *Controller) Ignored() (all, unknown []string) {
-	if d == nil {
-		return nil, nil
-	}
-	all = d.files.Ignored()
-	for _, r := range d.readers {
-		for _, n := range d.ignoredIn(r.name) {
-			all = append(all, r.source+": "+n.Message)
-		}
-	}
-	for _, k := range d.ignored {
+// failures describes the kinds that cannot be read.
+func (kinds ignoredKinds) failures() (all []string) {
+	for _, k := range kinds {
 		if _, err := k.watch.Failing(); err != nil {
-			unknown = append(unknown, fmt.Sprintf("cannot read %s from %s: %.300s", k.Resource, sourceOf(k.cluster), err))
+			all = append(all, fmt.Sprintf("cannot read %s from %s: %.300s", k.Resource, sourceOf(k.cluster), err))
 		}
 	}
-	d.mesh.mu.Lock()
-	defer d.mesh.mu.Unlock()
-	for _, p := range d.mesh.unenforced {
-		if d.env.MeshFiles.Proxies {
-			all = append(all, d.settings.config.MeshConfig+": "+p.String())
-		}
-	}
-	return all, unknown
+	return all
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/chancery-project/chancery/internal/infile"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/kube"
+	"github.com/chancery-project/chancery/mesh/linkerd/pods"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/linkerd"
 )
@@ -37,8 +38,10 @@ func InstallationFile(goodFile string) string {
 // stay in effect.
 type installation struct {
 	*kube.Watch
-	controller *Controller
-	file       string
+	cluster  string
+	settings *linkerd.Settings
+	pods     *pods.Index
+	file     string
 	// tried is closed after the first attempt to read the ConfigMap. Proxies get no policies until then, because the
 	// stored settings may be too lax.
 	tried     chan struct{}
@@ -50,22 +53,22 @@ type installation struct {
 }
 
 // openInstallation loads the stored settings and prepares the watch, without contacting the cluster.
-func (d *Controller) openInstallation() error {
-	cluster := d.env.Proxies
-	if cluster.Name == "" {
-		return nil
-	}
-	view, err := d.env.PodWatch.API(cluster.Name, cluster.Kubeconfig)
+func openInstallation(env Env, index *pods.Index) (*installation, error) {
+	cluster := env.Proxies
+	api, err := env.PodWatch.API(cluster.Name, cluster.Kubeconfig)
 	if err != nil {
-		return fmt.Errorf("linkerd: watching %s in cluster %s: %w", linkerdConfigMap, cluster.Name, err)
+		return nil, fmt.Errorf("linkerd: watching %s in cluster %s: %w", linkerdConfigMap, cluster.Name, err)
 	}
-	in := &installation{controller: d, file: InstallationFile(d.env.GoodFile), tried: make(chan struct{})}
+	in := &installation{
+		cluster: cluster.Name, settings: env.Linkerd, pods: index, file: InstallationFile(env.GoodFile),
+		tried: make(chan struct{}),
+	}
 	in.markTried = sync.OnceFunc(func() { close(in.tried) })
-	in.Watch = view.Watch(kube.ConfigMaps, &kube.Watch{
-		Namespace: d.env.Linkerd.ControlNamespace, Fields: "metadata.name=" + linkerdConfigMap,
+	in.Watch = api.Watch(kube.ConfigMaps, &kube.Watch{
+		Namespace: env.Linkerd.ControlNamespace, Fields: "metadata.name=" + linkerdConfigMap,
 		Put:     func(o runtime.Object) { in.replace([]runtime.Object{o}) },
 		Drop:    func(runtime.Object) { in.replace(nil) },
-		Replace: in.replace, Logger: d.env.Logger.With("cluster", cluster.Name),
+		Replace: in.replace, Logger: env.Logger.With("cluster", cluster.Name),
 		Hint: func(err error) error {
 			in.markTried()
 			return err
@@ -80,16 +83,14 @@ func (d *Controller) openInstallation() error {
 		stored = nil
 		in.Logger.Warn("cannot load Linkerd's last settings", "file", in.file, "reason", err.Error())
 	}
-	in.use(stored)
-	d.installation = in
-	return nil
+	in.apply(stored)
+	return in, nil
 }
 
-// use puts settings into effect for the cluster's pods.
-func (in *installation) use(values linkerd.Installed) {
-	d := in.controller
+// apply puts settings into effect for the cluster's pods.
+func (in *installation) apply(values linkerd.Installed) {
 	in.values = values
-	d.pods.Inherit(d.env.Proxies.Name, func(p policy.Pod) *policy.Pod { return d.env.Linkerd.Inherit(p, values) })
+	in.pods.Inherit(in.cluster, func(p policy.Pod) *policy.Pod { return in.settings.Inherit(p, values) })
 }
 
 // replace applies and stores the settings in the ConfigMap. found is empty if that does not exist. A missing or invalid
@@ -106,20 +107,15 @@ func (in *installation) replace(found []runtime.Object) {
 	if in.invalid != nil || maps.Equal(values, in.values) {
 		return
 	}
-	in.use(values)
+	in.apply(values)
 	data, _ := json.Marshal(values) // only strings
 	if err := process.ReplaceFile(in.file, data, 0o600); err != nil {
 		in.Logger.Warn("cannot store Linkerd's settings", "reason", err.Error())
 	}
 }
 
-// LinkerdProblems describes where the config overrides Linkerd's settings, and why those cannot be read if any proxy
-// depends on them. ttl is the lifetime of the proxies' certificates. d may be nil.
-func (d *Controller) LinkerdProblems(ttl time.Duration) (differences, unread []string) {
-	if d == nil || d.installation == nil {
-		return nil, nil
-	}
-	in := d.installation
+// problems implements LinkerdProxies.Problems.
+func (in *installation) problems(ttl time.Duration) (differences, unread []string) {
 	since, err := in.Failing()
 	_, listed := in.Lag(time.Now())
 	in.mu.Lock()
@@ -127,11 +123,11 @@ func (d *Controller) LinkerdProblems(ttl time.Duration) (differences, unread []s
 	if listed && (err == nil || time.Since(since) < health.Grace("linkerd.unread")) {
 		err = in.invalid
 	}
-	if err != nil && d.env.Linkerd.Inherits() && d.pods.Meshed(d.env.Proxies.Name) {
+	if err != nil && in.settings.Inherits() && in.pods.Meshed(in.cluster) {
 		unread = []string{fmt.Sprintf("ConfigMap %s/%s: %.300s", in.Namespace, linkerdConfigMap, err)}
 	}
 	if in.invalid == nil {
-		differences = d.env.Linkerd.Differences(in.values, ttl)
+		differences = in.settings.Differences(in.values, ttl)
 	}
 	return differences, unread
 }

@@ -2,9 +2,8 @@ package policyserver
 
 import (
 	"bytes"
-	"cmp"
-	"maps"
-	"slices"
+	"log/slog"
+	"strings"
 	"sync"
 
 	"github.com/chancery-project/chancery/internal/collect"
@@ -12,9 +11,21 @@ import (
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/istio"
 	"github.com/chancery-project/chancery/policy/jwt/fetch"
-	"github.com/chancery-project/chancery/policy/linkerd"
 	"github.com/chancery-project/chancery/policy/percluster"
 )
+
+// sourceFiles names the file source. Cluster sources have a prefix, so they cannot collide with it.
+const sourceFiles = "files"
+
+func sourceOf(cluster string) string { return "cluster " + cluster }
+
+// intakeSource returns the source of an object, given the Source of its status, which may be a place in a file.
+func intakeSource(source string) string {
+	if strings.HasPrefix(source, sourceOf("")) {
+		return source
+	}
+	return sourceFiles
+}
 
 // Intake passes objects, including invalid ones, from their sources to the attacher, which computes each workload's
 // policy set. It adds JWT keys as they are fetched, and keeps each object's JSON for export. Its methods are safe for
@@ -26,8 +37,8 @@ type Intake struct {
 	mu sync.Mutex // guards the rest; held while calling the attacher, to keep updates in order
 	// objects has the objects of each source.
 	objects map[string]map[policy.Ref]*tracked
-	version uint64  // counts changes
-	quotas  *quotas // nil unless limit was called
+	version uint64 // counts changes
+	quotas  *quotas
 	// complete has the sources that have synced, now or before their objects were stored. completed signals a new one.
 	complete  map[string]bool
 	completed chan struct{}
@@ -48,10 +59,13 @@ type objectVersion struct {
 	cost  int
 }
 
-func newIntake(v *percluster.Attachers, f *fetch.Fetcher) *Intake {
+// newIntake returns an empty Intake, and turns on the attachers' limits on sets. root is the root namespace, which has
+// no quota.
+func newIntake(attachers *percluster.Attachers, f *fetch.Fetcher, root string, logger *slog.Logger) *Intake {
+	attachers.Limit()
 	return &Intake{
-		attacher: v, fetcher: f, objects: map[string]map[policy.Ref]*tracked{},
-		complete: map[string]bool{}, completed: make(chan struct{}, 1),
+		attacher: attachers, fetcher: f, objects: map[string]map[policy.Ref]*tracked{},
+		quotas: newQuotas(attachers, root, logger), complete: map[string]bool{}, completed: make(chan struct{}, 1),
 	}
 }
 
@@ -170,96 +184,4 @@ func (in *Intake) track(source string, r watch.Read) *tracked {
 		k.cost += previous.inEffect.cost
 	}
 	return k
-}
-
-// Version returns a number that increases with each change.
-func (in *Intake) Version() uint64 {
-	in.mu.Lock()
-	defer in.mu.Unlock()
-	return in.version
-}
-
-// hasReferences reports whether any object is of a kind that refers to others.
-func (in *Intake) hasReferences() bool {
-	in.mu.Lock()
-	defer in.mu.Unlock()
-	for _, objects := range in.objects {
-		for _, k := range objects {
-			if k.latest.Spec != nil {
-				return true
-			}
-		}
-	}
-	return false
-}
-
-// required returns the authentications that each of Linkerd's policies requires.
-func (in *Intake) required() map[policy.Ref][]policy.Ref {
-	in.mu.Lock()
-	defer in.mu.Unlock()
-	all := map[policy.Ref][]policy.Ref{}
-	for _, objects := range in.objects {
-		for ref, k := range objects {
-			if a, ok := k.latest.Spec.(*linkerd.Authorization); ok {
-				all[ref] = append(all[ref], a.Required...)
-			}
-		}
-	}
-	return all
-}
-
-// Counted returns the number of objects, and the invalid ones sorted by name.
-func (in *Intake) Counted() (n int, invalid []watch.Read) {
-	in.mu.Lock()
-	defer in.mu.Unlock()
-	for _, objects := range in.objects {
-		n += len(objects)
-		for _, k := range objects {
-			if len(k.latest.Errors) > 0 {
-				invalid = append(invalid, k.latest)
-			}
-		}
-	}
-	slices.SortFunc(invalid, func(a, b watch.Read) int { return cmp.Compare(a.Ref.String(), b.Ref.String()) })
-	return n, invalid
-}
-
-// Raw returns the JSON of each object's version in effect, sorted by name.
-func (in *Intake) Raw() (all [][]byte) { return in.raw(func(string) bool { return true }) }
-
-// raw returns the JSON of the objects in effect in the selected sources, sorted by source and name.
-func (in *Intake) raw(selected func(source string) bool) (all [][]byte) {
-	in.mu.Lock()
-	defer in.mu.Unlock()
-	for _, source := range slices.Sorted(maps.Keys(in.objects)) {
-		if !selected(source) {
-			continue
-		}
-		type named struct {
-			name string
-			raw  []byte
-		}
-		objects := make([]named, 0, len(in.objects[source]))
-		for ref, o := range in.objects[source] {
-			objects = append(objects, named{ref.String(), o.inEffect.json})
-		}
-		slices.SortFunc(objects, func(a, b named) int { return cmp.Compare(a.name, b.name) })
-		for _, o := range objects {
-			all = append(all, o.raw)
-		}
-	}
-	return all
-}
-
-// Objects returns the latest version of each object.
-func (in *Intake) Objects() (all []policy.Object) {
-	in.mu.Lock()
-	defer in.mu.Unlock()
-	for _, objects := range in.objects {
-		for _, k := range objects {
-			all = append(all, k.latest.Object)
-		}
-	}
-	slices.SortFunc(all, func(a, b policy.Object) int { return cmp.Compare(a.Ref.String(), b.Ref.String()) })
-	return all
 }

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"log/slog"
 	"slices"
 	"time"
 
@@ -22,28 +23,39 @@ import (
 // maxKeys limits the size of the JWKS cache file.
 const maxKeys = 64 << 20
 
-// openKeys creates the JWKS fetcher. Cached keys apply until newer ones are fetched, so that a restart does not take
-// keys away from agents.
-func (d *Controller) openKeys() {
+// keyCache fetches the keys that sign JWTs, and stores them. Stored keys apply until newer ones are fetched, so that a
+// restart does not take keys away from agents.
+type keyCache struct {
+	fetcher  *fetch.Fetcher
+	file     string
+	logger   *slog.Logger
+	rootsErr error  // why policy.jwks.roots could not be read, or nil
+	stored   string // the last contents written to the file; owned by follow
+}
+
+// openKeyCache creates the fetcher, and loads the stored keys.
+func openKeyCache(p *Settings, env Env) *keyCache {
+	k := &keyCache{file: env.KeysFile, logger: env.Logger}
+	jwks := p.config.JWKS
 	c := fetch.Config{
-		AllowHTTP: d.settings.config.JWKS.AllowHTTP, AllowAddresses: d.settings.networks, Logger: d.env.Logger,
-		Metrics: d.env.Metrics, UseProxy: d.settings.config.JWKS.UseProxy, ProxyHosts: d.settings.config.JWKS.ProxyHosts,
+		AllowHTTP: jwks.AllowHTTP, AllowAddresses: p.networks, Logger: env.Logger, Metrics: env.Metrics,
+		UseProxy: jwks.UseProxy, ProxyHosts: jwks.ProxyHosts,
 	}
-	if file := d.settings.config.JWKS.Roots; file != "" {
-		c.Roots, d.rootsErr = ReadJWKSRoots(file)
-		if err := d.rootsErr; err != nil {
-			d.env.Logger.Error("cannot read policy.jwks.roots; no keys are fetched over HTTPS", "reason", err.Error())
+	if jwks.Roots != "" {
+		c.Roots, k.rootsErr = ReadJWKSRoots(jwks.Roots)
+		if err := k.rootsErr; err != nil {
+			k.logger.Error("cannot read policy.jwks.roots; no keys are fetched over HTTPS", "reason", err.Error())
 		}
 	}
-	d.fetcher = fetch.New(c)
-	state, err := strictjson.Read(d.env.KeysFile, maxKeys)
+	k.fetcher = fetch.New(c)
+	state, err := strictjson.Read(k.file, maxKeys)
 	if err == nil {
-		err = d.fetcher.Restore(state)
+		err = k.fetcher.Restore(state)
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		d.env.Logger.Warn("cannot load the JWKS cache; fetching the keys again",
-			"file", d.env.KeysFile, "reason", err.Error())
+		k.logger.Warn("cannot load the JWKS cache; fetching the keys again", "file", k.file, "reason", err.Error())
 	}
+	return k
 }
 
 // ReadJWKSRoots reads the file policy.jwks.roots. After an error the pool is empty, and verifies no server.
@@ -62,58 +74,50 @@ func ReadJWKSRoots(file string) (*x509.CertPool, error) {
 	return pool, nil
 }
 
-// RootsError returns why policy.jwks.roots could not be read at the start, or nil. d may be nil.
-func (d *Controller) RootsError() error {
-	if d == nil {
-		return nil
-	}
-	return d.rootsErr
-}
-
 // Delays between key updates, and before a failed write is retried.
 const (
 	keysPause = 100 * time.Millisecond
 	keysAgain = time.Minute
 )
 
-// followKeys passes new keys to agents and caches them.
-func (d *Controller) followKeys(ctx context.Context) error {
+// follow passes new keys to agents and caches them.
+func (k *keyCache) follow(ctx context.Context, in *Intake) error {
 	return task.Loop{
-		Changed: task.Signals{d.fetcher.Changed}, Spacing: keysPause,
+		Changed: task.Signals{k.fetcher.Changed}, Spacing: keysPause,
 		Retry: backoff.Backoff{Initial: keysAgain, Max: keysAgain},
 		Failure: &task.Failure{
-			Logger:  d.env.Logger,
+			Logger:  k.logger,
 			Message: "cannot store the JWKS cache; after a restart, tokens are rejected until the keys are fetched",
 		},
 	}.Run(ctx, func(context.Context) error {
-		d.intake.Refill()
-		return d.storeKeys()
+		in.Refill()
+		return k.store()
 	})
 }
 
-// storeKeys writes the JWKS cache file, unless its contents are unchanged.
-func (d *Controller) storeKeys() error {
-	state, err := d.fetcher.State()
-	if err != nil || string(state) == d.stored {
+// store writes the JWKS cache file, unless its contents are unchanged.
+func (k *keyCache) store() error {
+	state, err := k.fetcher.State()
+	if err != nil || string(state) == k.stored {
 		return err
 	}
-	if err := process.ReplaceFile(d.env.KeysFile, state, 0o600); err != nil {
+	if err := process.ReplaceFile(k.file, state, 0o600); err != nil {
 		return err
 	}
-	d.stored = string(state)
+	k.stored = string(state)
 	return nil
 }
 
-// missingKeys describes the key sets that have never been fetched, each with the first policy that uses it.
-func (d *Controller) missingKeys() (all []string) {
-	missing := slices.DeleteFunc(d.fetcher.Status(), func(k fetch.Status) bool {
-		return k.Error == "" || !k.Fetched.IsZero()
+// missing describes the key sets that have never been fetched, each with the first policy that uses it.
+func (k *keyCache) missing(in *Intake) (all []string) {
+	missing := slices.DeleteFunc(k.fetcher.Status(), func(s fetch.Status) bool {
+		return s.Error == "" || !s.Fetched.IsZero()
 	})
 	if len(missing) == 0 {
 		return nil
 	}
 	usedBy := map[string]string{} // by jwksUri, or by issuer if the keys are discovered
-	for _, o := range d.intake.Objects() {
+	for _, o := range in.Objects() {
 		if o.Request == nil {
 			continue
 		}
@@ -123,8 +127,8 @@ func (d *Controller) missingKeys() (all []string) {
 			}
 		}
 	}
-	for _, k := range missing {
-		all = append(all, fmt.Sprintf("keys of issuer %q%s: %s", k.Issuer+k.URI, usedBy[k.Issuer+k.URI], k.Error))
+	for _, s := range missing {
+		all = append(all, fmt.Sprintf("keys of issuer %q%s: %s", s.Issuer+s.URI, usedBy[s.Issuer+s.URI], s.Error))
 	}
 	return all
 }

@@ -118,20 +118,3 @@ func withinFile(all []goodObject, limit int) (_ []goodObject, omitted []string) 
 	}
 	return slices.DeleteFunc(all, func(o goodObject) bool { return slices.Contains(omitted, o.namespace) }), omitted
 }
-
-// good returns the last valid version of each object that can fall back to one, or that other clusters may inherit.
-func (in *Intake) good() []goodObject {
-	in.mu.Lock()
-	defer in.mu.Unlock()
-	all := []goodObject{}
-	for _, from := range slices.Sorted(maps.Keys(in.objects)) {
-		objects := in.objects[from]
-		for _, ref := range slices.SortedFunc(maps.Keys(objects),
-			func(a, b policy.Ref) int { return strings.Compare(a.String(), b.String()) }) {
-			if k := objects[ref]; k.inEffect.valid && (!k.latest.NoFallback || in.attacher.Inherits()) {
-				all = append(all, goodObject{from, k.latest.Source, k.inEffect.json, ref.Namespace})
-			}
-		}
-	}
-	return all
-}

@@ -12,7 +12,6 @@ import (
 	"sync"
 
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/health/enforcement"
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/config"
 	"github.com/chancery-project/chancery/internal/durable"
@@ -21,39 +20,53 @@ import (
 	"github.com/chancery-project/chancery/internal/yamldoc"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/istio/meshconfig"
+	"github.com/chancery-project/chancery/policy/percluster"
 	"github.com/chancery-project/chancery/trust"
 )
 
 // defaultRoot is Istio's default root namespace.
 const defaultRoot = "istio-system"
 
-// meshes combines the policy config, Istio's mesh config, the document's trust domains and what is known of proxies.
-type meshes struct {
-	root string // fixed, because the scope of objects depends on it
+// meshSettings combines the policy config, Istio's mesh config and the document's trust domains.
+type meshSettings struct {
+	configured policy.Mesh // what the group `policy` sets
+	path       string      // policy.meshConfig; may be empty
+	goodCopy   string      // see goodMeshFile
+	meshFiles  FileSources
+	logger     *slog.Logger
 
-	proxies Surroundings // see Observe
-	surveys enforcement.Memo[*survey]
+	authority       Authority
+	domain          trust.Domain
+	aliases         []trust.Domain
+	federatedConfig func() []trust.Domain // see Env.Federated
+
+	root    string   // the root namespace; fixed, because the scope of objects depends on it
+	watcher *Watcher // nil without a path
 
 	mu         sync.Mutex       // guards what follows
 	file       policy.Mesh      // the settings from Istio's mesh config
 	unenforced []policy.Problem // its settings that have no effect
 }
 
-// openMesh reads the mesh config file, if any. Its root namespace applies until the next start.
-func (d *Controller) openMesh() error {
-	d.mesh.root = d.settings.mesh.RootNamespace
-	if file := d.settings.config.MeshConfig; file != "" {
+// openMeshSettings reads the mesh config file, if any. Its root namespace applies until the next start.
+func openMeshSettings(p *Settings, env Env) (*meshSettings, error) {
+	m := &meshSettings{
+		configured: p.mesh, path: p.config.MeshConfig, goodCopy: goodMeshFile(env.GoodFile), meshFiles: env.MeshFiles,
+		logger: env.Logger, authority: env.Authority, domain: env.Domain, aliases: env.Aliases,
+		federatedConfig: env.Federated, root: p.mesh.RootNamespace,
+	}
+	if m.path != "" {
 		// Without the last valid version, mesh-wide policies in another root namespace would stop applying.
-		if err := d.readMesh(file); err != nil && d.readMesh(goodMeshFile(d.env.GoodFile)) != nil {
-			return fmt.Errorf("policy.meshConfig: %w", err)
+		if err := m.read(m.path); err != nil && m.read(m.goodCopy) != nil {
+			return nil, fmt.Errorf("policy.meshConfig: %w", err)
 		}
-		config.SetDefault(&d.mesh.root, d.mesh.file.RootNamespace)
-		d.meshFile = NewWatcher(FilesConfig{
-			Paths: []string{file}, Take: d.takeMesh, Gone: func(string) {}, Logger: d.env.Logger,
+		config.SetDefault(&m.root, m.file.RootNamespace)
+		m.watcher = NewWatcher(FilesConfig{
+			Paths: []string{m.path}, Take: m.take, Gone: func(string) {}, Logger: env.Logger,
 		})
 	}
-	config.SetDefault(&d.mesh.root, defaultRoot)
-	return nil
+	config.SetDefault(&m.root, defaultRoot)
+	return m, nil
 }
 
 // goodMeshFile returns the path of the last valid mesh config, or "" if none is kept. goodFile is Env.GoodFile.
@@ -66,24 +79,24 @@ func goodMeshFile(goodFile string) string {
 
 // CheckMeshConfig predicts whether Open finds a valid mesh config. goodFile is Env.GoodFile.
 func (p *Settings) CheckMeshConfig(goodFile string) error {
-	trial := &Controller{settings: p, env: Env{Logger: slog.New(slog.DiscardHandler)}} // it keeps no copy
-	err := trial.readMesh(p.config.MeshConfig)
-	if trial.readMesh(goodMeshFile(goodFile)) == nil {
+	trial := &meshSettings{configured: p.mesh, logger: slog.New(slog.DiscardHandler)} // it keeps no copy
+	err := trial.read(p.config.MeshConfig)
+	if trial.read(goodMeshFile(goodFile)) == nil {
 		return config.Inconclusive(err)
 	}
 	return err
 }
 
-func (d *Controller) readMesh(file string) error {
+func (m *meshSettings) read(file string) error {
 	data, err := infile.Read(file, yamldoc.MaxFile)
 	if err != nil {
 		return err
 	}
-	return d.takeMesh(file, data)
+	return m.take(file, data)
 }
 
-// takeMesh loads the contents of the mesh config file, and keeps a copy for the next start.
-func (d *Controller) takeMesh(file string, data []byte) error {
+// take loads the contents of the mesh config file, and keeps a copy for the next start.
+func (m *meshSettings) take(file string, data []byte) error {
 	next, err := meshconfig.Read(data)
 	if err != nil {
 		return fmt.Errorf("%s: %w", file, err)
@@ -91,43 +104,42 @@ func (d *Controller) takeMesh(file string, data []byte) error {
 	settings := next.Mesh()
 	// outboundTrafficPolicy needs no warning if the server enforces it, or has passthrough off anyway.
 	next.Unenforced = slices.DeleteFunc(next.Unenforced, func(p policy.Problem) bool {
-		closed := d.env.MeshFiles.Sidecars || (d.env.MeshFiles.Proxies && !d.env.MeshFiles.Passthrough)
+		closed := m.meshFiles.Sidecars || (m.meshFiles.Proxies && !m.meshFiles.Passthrough)
 		return p.Field == "outboundTrafficPolicy" && closed
 	})
 	for _, w := range slices.Concat(next.Warnings, next.Unenforced) {
-		d.env.Logger.Warn("part of Istio's mesh config is not applied", "file", file, "warning", w.String())
+		m.logger.Warn("part of Istio's mesh config is not applied", "file", file, "warning", w.String())
 	}
 	// Once the server has started with this file's root namespace, the file cannot change it.
-	if d.mesh.root != "" && d.settings.mesh.RootNamespace == "" && next.RootNamespace != d.mesh.root {
+	if m.root != "" && m.configured.RootNamespace == "" && next.RootNamespace != m.root {
 		return fmt.Errorf("%s: rootNamespace is now %q but was %q at startup: restart the server",
-			file, next.RootNamespace, d.mesh.root)
+			file, next.RootNamespace, m.root)
 	}
-	if good := goodMeshFile(d.env.GoodFile); good != "" && good != file {
-		if err := durable.Replace(good, data, 0o600); err != nil {
-			d.env.Logger.Warn("cannot keep a copy of the mesh config; a restart needs a valid one", "reason", err.Error())
+	if m.goodCopy != "" && m.goodCopy != file {
+		if err := durable.Replace(m.goodCopy, data, 0o600); err != nil {
+			m.logger.Warn("cannot keep a copy of the mesh config; a restart needs a valid one", "reason", err.Error())
 		}
 	}
-	d.mesh.mu.Lock()
-	defer d.mesh.mu.Unlock()
-	d.mesh.file = settings
-	d.mesh.unenforced = next.Unenforced
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.file = settings
+	m.unenforced = next.Unenforced
 	// the authority decides the trust domain; Istio's name for it becomes an alias
-	d.mesh.file.TrustDomains = next.Aliases
+	m.file.TrustDomains = next.Aliases
 	return nil
 }
 
-// meshNow returns the current mesh-wide settings.
-func (d *Controller) meshNow() policy.Mesh {
-	doc := d.env.Authority.Document()
-	local := LocalDomains(doc, d.env.Domain, d.env.Aliases)
-	m := &d.mesh
+// current returns the current mesh-wide settings.
+func (m *meshSettings) current() policy.Mesh {
+	doc := m.authority.Document()
+	local := LocalDomains(doc, m.domain, m.aliases)
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	next := d.settings.mesh
+	next := m.configured
 	next.RootNamespace = m.root
 	next.Providers = map[string]policy.Provider{}
 	maps.Copy(next.Providers, m.file.Providers)
-	maps.Copy(next.Providers, d.settings.mesh.Providers) // the config takes precedence
+	maps.Copy(next.Providers, m.configured.Providers) // the config takes precedence
 	next.Paths = cmp.Or(next.Paths, m.file.Paths, policy.PathBase)
 	config.SetDefault(&next.TLS.MinProtocolVersion, m.file.TLS.MinProtocolVersion)
 	if len(next.TLS.CipherSuites) == 0 {
@@ -135,10 +147,10 @@ func (d *Controller) meshNow() policy.Mesh {
 	}
 	next.RegistryOnly = m.file.RegistryOnly
 	next.TrustDomains = local
-	if lineage := LocalDomains(doc, d.env.Domain, nil); len(lineage) > 1 {
+	if lineage := LocalDomains(doc, m.domain, nil); len(lineage) > 1 {
 		next.Lineage = lineage
 	}
-	next.Federated = d.federated()
+	next.Federated = m.federated()
 	for _, o := range m.file.TrustDomains {
 		// a federated trust domain is never an alias
 		if !slices.Contains(next.TrustDomains, o) && !slices.Contains(next.Federated, o) {
@@ -165,24 +177,35 @@ func LocalDomains(doc *document.Document, configured trust.Domain, aliases []tru
 }
 
 // federated returns the configured and imported federated trust domains, sorted.
-func (d *Controller) federated() (all []string) {
-	all = slices.Collect(maps.Keys(d.env.Authority.Document().Federated))
-	if d.env.Federated != nil {
-		all = append(all, collect.Map(d.env.Federated(), trust.Domain.String)...)
+func (m *meshSettings) federated() (all []string) {
+	all = slices.Collect(maps.Keys(m.authority.Document().Federated))
+	if m.federatedConfig != nil {
+		all = append(all, collect.Map(m.federatedConfig(), trust.Domain.String)...)
 	}
 	return collect.Distinct(all)
 }
 
-// followMesh passes changes of the mesh-wide settings to the attacher. Only the mesh config file needs polling.
-func (d *Controller) followMesh(ctx context.Context) error {
+// ignored describes the settings of Istio's mesh config that have no effect on the proxies that this server configures.
+func (m *meshSettings) ignored() []string {
+	if !m.meshFiles.Proxies {
+		return nil
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return collect.Map(m.unenforced, func(p policy.Problem) string { return m.path + ": " + p.String() })
+}
+
+// follow passes changes of the settings and of the revoked identities to the attachers, until ctx is canceled. Only the
+// mesh config file needs polling.
+func (m *meshSettings) follow(ctx context.Context, attachers *percluster.Attachers, revoked *revocationPolicy) error {
 	var applied policy.Mesh
-	return task.Loop{Every: pollInterval, Changed: task.Signals{d.env.Authority.NextDocument}}.Run(ctx, task.Do(func() {
-		if d.meshFile != nil {
-			d.meshFile.pollUntilSettled(ctx)
+	return task.Loop{Every: pollInterval, Changed: task.Signals{m.authority.NextDocument}}.Run(ctx, task.Do(func() {
+		if m.watcher != nil {
+			m.watcher.pollUntilSettled(ctx)
 		}
-		d.denyRevoked()
-		if next := d.meshNow(); !reflect.DeepEqual(next, applied) {
-			d.views.SetMesh(next)
+		revoked.update(m.authority.Document())
+		if next := m.current(); !reflect.DeepEqual(next, applied) {
+			attachers.SetMesh(next)
 			applied = next
 		}
 	}))

@@ -9,9 +9,22 @@ import (
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/linkerd"
+	"github.com/chancery-project/chancery/policy/percluster"
 	"github.com/chancery-project/chancery/rotate/planner"
 	"github.com/chancery-project/chancery/trust"
 )
+
+// Migration finds the policies that a migration to another trust domain affects.
+type Migration struct {
+	attachers *percluster.Attachers
+	intake    *Intake
+	mesh      *meshSettings
+}
+
+// Former returns the objects that name identities of a trust domain, for a migration that leaves it.
+func (m *Migration) Former(from trust.Domain) []planner.Use {
+	return FormerUses(m.intake.Objects(), from)
+}
 
 // MaxFormerUses limits the objects that FormerUses lists.
 const MaxFormerUses = 20
@@ -84,21 +97,18 @@ func namedIn(m *policy.Match, domain string) string {
 	return ""
 }
 
-// MigrationBreaks describes the policies whose decisions a migration to a trust domain would change. d may be nil.
-func (d *Controller) MigrationBreaks(to trust.Domain) (all []string) {
-	if d == nil {
-		return nil
-	}
-	if !d.views.Known("") {
+// Breaks describes the policies whose decisions a migration to a trust domain would change.
+func (m *Migration) Breaks(to trust.Domain) (all []string) {
+	if !m.attachers.Known("") {
 		return []string{"the policies cannot be checked, because their sources have not synced"}
 	}
-	before := d.meshNow()
+	before := m.mesh.current()
 	name := to.String()
-	others := slices.DeleteFunc(slices.Clone(before.TrustDomains), func(d string) bool { return d == name })
+	others := slices.DeleteFunc(slices.Clone(before.TrustDomains), func(td string) bool { return td == name })
 	after := before
 	after.TrustDomains = append(slices.Clip(others), name)
-	after.Lineage = LocalDomains(d.env.Authority.Document(), d.env.Domain, []trust.Domain{to})
-	for _, o := range d.views.Objects() {
+	after.Lineage = LocalDomains(m.mesh.authority.Document(), m.mesh.domain, []trust.Domain{to})
+	for _, o := range m.attachers.Objects() {
 		if id := loneID(linkerdIDs(o.Spec), &before, name); id != "" {
 			all = append(all, fmt.Sprintf("%s: %s would become a local identity; remove it, or write it in %s",
 				o.Ref, id, before.TrustDomains[0]))
@@ -119,7 +129,7 @@ func (d *Controller) MigrationBreaks(to trust.Domain) (all []string) {
 		}
 		all = append(all, embeddedIDs(a, before.TrustDomains[0], name)...)
 	}
-	for _, namespace := range d.views.Outgrown(after) {
+	for _, namespace := range m.attachers.Outgrown(after) {
 		all = append(all, fmt.Sprintf("with the names of %s, the policies of a workload in namespace %s would exceed "+
 			"their size limit, which denies its traffic; select it with fewer or smaller policies", name, namespace))
 	}

@@ -13,33 +13,35 @@ import (
 	"github.com/chancery-project/chancery/mesh/policyserver/watch"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/linkerd"
+	"github.com/chancery-project/chancery/policy/parse"
 )
 
 // namespaceWatch reads the defaults that one cluster's Namespaces set for Linkerd's policies.
 type namespaceWatch struct {
 	*kube.Watch
-	controller *Controller
-	source     string
-	known      map[string]string // the JSON of each Namespace with defaults; owned by the watch's callbacks
+	parser parse.Parser
+	intake *Intake
+	source string
+	known  map[string]string // the JSON of each Namespace with defaults; owned by the watch's callbacks
 }
 
 func namespacesOf(cluster string) string { return sourceOf(cluster) + " (namespaces)" }
 
-// openNamespaces prepares the watches, without contacting any cluster.
-func (d *Controller) openNamespaces() error {
-	for _, c := range d.linkerdClusters() {
-		view, err := d.env.PodWatch.API(c.name, c.kubeconfig)
+// openNamespaces prepares a watch of each of the linkerdClusters, without contacting any.
+func openNamespaces(clusters []cluster, env Env, parser parse.Parser, in *Intake) (all []*namespaceWatch, _ error) {
+	for _, c := range clusters {
+		api, err := env.PodWatch.API(c.name, c.kubeconfig)
 		if err != nil {
-			return fmt.Errorf("linkerd: watching the namespaces of cluster %s: %w", c.name, err)
+			return nil, fmt.Errorf("linkerd: watching the namespaces of cluster %s: %w", c.name, err)
 		}
-		w := &namespaceWatch{controller: d, source: namespacesOf(c.name)}
-		w.Watch = view.Watch(kube.Namespaces, &kube.Watch{
+		w := &namespaceWatch{parser: parser, intake: in, source: namespacesOf(c.name)}
+		w.Watch = api.Watch(kube.Namespaces, &kube.Watch{
 			Put: w.put, Drop: func(o runtime.Object) { w.drop(o.(*corev1.Namespace).Name) }, Replace: w.replace,
-			Hint: namespacesHint, Logger: d.env.Logger.With("cluster", c.name),
+			Hint: namespacesHint, Logger: env.Logger.With("cluster", c.name),
 		})
-		d.namespaces = append(d.namespaces, w)
+		all = append(all, w)
 	}
-	return nil
+	return all, nil
 }
 
 // read parses a Namespace. Its JSON is nil if it sets no defaults.
@@ -47,7 +49,7 @@ func (w *namespaceWatch) read(o runtime.Object) (name string, r watch.Read) {
 	ns := o.(*corev1.Namespace)
 	r.JSON = linkerd.NamespaceJSON(ns.Name, ns.Annotations)
 	if r.JSON != nil {
-		r.Object = w.controller.parse.ParseJSON(r.JSON, w.source)
+		r.Object = w.parser.ParseJSON(r.JSON, w.source)
 	}
 	return ns.Name, r
 }
@@ -57,14 +59,14 @@ func (w *namespaceWatch) put(o runtime.Object) {
 		w.drop(name)
 	} else if w.known[name] != string(r.JSON) {
 		w.known[name] = string(r.JSON)
-		w.controller.intake.Put(w.source, r)
+		w.intake.Put(w.source, r)
 	}
 }
 
 func (w *namespaceWatch) drop(name string) {
 	if w.known[name] != "" {
 		delete(w.known, name)
-		w.controller.intake.Drop(w.source, policy.Ref{Kind: linkerd.KindNamespace, Namespace: name, Name: name})
+		w.intake.Drop(w.source, policy.Ref{Kind: linkerd.KindNamespace, Namespace: name, Name: name})
 	}
 }
 
@@ -77,8 +79,8 @@ func (w *namespaceWatch) replace(list []runtime.Object) {
 			all = append(all, r)
 		}
 	}
-	w.controller.intake.Replace(w.source, "", all)
-	w.controller.intake.ready(w.source)
+	w.intake.Replace(w.source, "", all)
+	w.intake.markSynced(w.source)
 }
 
 // namespacesHint adds the remedy to a missing permission. Policies wait for it, because a default may close ports.

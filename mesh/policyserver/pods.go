@@ -1,94 +1,85 @@
 package policyserver
 
 import (
-	"context"
 	"fmt"
 	"slices"
 
-	pb "github.com/linkerd/linkerd2-proxy-api/go/inbound"
-	"github.com/prometheus/client_golang/prometheus"
-	"google.golang.org/grpc"
-
 	"github.com/chancery-project/chancery/internal/collect"
-	"github.com/chancery-project/chancery/mesh/linkerd/inbound"
 	"github.com/chancery-project/chancery/mesh/linkerd/pods"
 	"github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/policy/percluster"
 	"github.com/chancery-project/chancery/sync/hub"
 )
 
+// podSource knows the pods that policies may select.
+type podSource struct {
+	naming  interface{ Pods() []policy.Workload } // see Env.Naming
+	index   *pods.Index                           // nil without the group `linkerd`, or without clusters
+	watches []*pods.Source                        // fill the index
+}
+
 // linkerdClusters returns the clusters whose pods and Namespaces Linkerd's policies depend on: those with policies, and
 // the one with Linkerd proxies.
-func (d *Controller) linkerdClusters() []cluster {
-	if d.env.Linkerd == nil {
+func linkerdClusters(p *Settings, env Env) []cluster {
+	if env.Linkerd == nil {
 		return nil
 	}
-	clusters := slices.Clone(d.settings.clusters)
-	if own := d.env.Proxies; own.Name != "" &&
-		!slices.ContainsFunc(clusters, func(c cluster) bool { return c.name == own.Name }) {
-		clusters = append(clusters, cluster{name: own.Name, kubeconfig: own.Kubeconfig})
+	clusters := slices.Clone(p.clusters)
+	if proxies := env.Proxies; proxies.Name != "" &&
+		!slices.ContainsFunc(clusters, func(c cluster) bool { return c.name == proxies.Name }) {
+		clusters = append(clusters, cluster{name: proxies.Name, kubeconfig: proxies.Kubeconfig})
 	}
 	return clusters
 }
 
-// openPods prepares the pod watches.
-func (d *Controller) openPods() error {
-	clusters := d.linkerdClusters()
+// openPodSource prepares the pod watches of the linkerdClusters.
+func openPodSource(clusters []cluster, env Env) (*podSource, error) {
+	s := &podSource{naming: env.Naming}
 	if len(clusters) == 0 {
-		return nil
+		return s, nil
 	}
-	names := collect.Map(clusters, func(c cluster) string { return c.name })
-	d.pods = pods.NewIndex(names...)
-	for _, c := range clusters {
-		watch, err := d.env.PodWatch.Open(c.name, c.kubeconfig, d.env.Logger)
-		if err != nil {
-			return fmt.Errorf("linkerd: watching the pods of cluster %s: %w", c.name, err)
+	logInvalid := func(w *policy.Workload) {
+		for _, why := range env.Linkerd.Warnings(w) {
+			env.Logger.Warn("a pod has an invalid annotation", "pod", w.String(), "reason", why)
 		}
-		d.podSources = append(d.podSources, pods.NewSource(d.pods, c.name, watch, d.checkPod))
 	}
-	return nil
+	s.index = pods.NewIndex(collect.Map(clusters, func(c cluster) string { return c.name })...)
+	for _, c := range clusters {
+		watch, err := env.PodWatch.Open(c.name, c.kubeconfig, env.Logger)
+		if err != nil {
+			return nil, fmt.Errorf("linkerd: watching the pods of cluster %s: %w", c.name, err)
+		}
+		s.watches = append(s.watches, pods.NewSource(s.index, c.name, watch, logInvalid))
+	}
+	return s, nil
 }
 
-// knownPods returns the pods that are watched for Linkerd or for secure naming.
-func (d *Controller) knownPods() []policy.Workload {
-	if d.pods == nil {
-		return d.env.Naming.Pods()
+// known returns the pods that are watched for Linkerd or for secure naming.
+func (s *podSource) known() (all []policy.Workload) {
+	if s.naming != nil {
+		all = s.naming.Pods()
 	}
-	return append(d.pods.Workloads(), d.env.Naming.Pods()...)
+	if s.index != nil {
+		all = append(s.index.Workloads(), all...)
+	}
+	return all
 }
 
-// checkPod logs a pod's invalid Linkerd annotations.
-func (d *Controller) checkPod(w *policy.Workload) {
-	for _, why := range d.env.Linkerd.Warnings(w) {
-		d.env.Logger.Warn("a pod has an invalid annotation", "pod", w.String(), "reason", why)
+// listed reports whether policies need not wait for a cluster's pods.
+func (s *podSource) listed(cluster string) bool { return s.index == nil || s.index.Listed(cluster) }
+
+// details returns what Linkerd's policies need of a pod or nil, and whether a Linkerd proxy watches its policies here.
+func (s *podSource) details(cluster, namespace, name string) (_ *policy.Pod, watched bool) {
+	if s.index == nil {
+		return nil, false
 	}
+	return s.index.Details(cluster, pods.Key{Namespace: namespace, Name: name})
 }
 
-// follow subscribes to the policies of an agent's workload.
-func (d *Controller) follow(w policy.Workload) hub.PolicySubscription {
-	if d.pods == nil {
-		return d.views.Share(w)
+// subscribe subscribes to the policies of an agent's workload, with the details of its pod if those are watched.
+func (s *podSource) subscribe(attachers *percluster.Attachers, w policy.Workload) hub.PolicySubscription {
+	if s.index == nil {
+		return attachers.Share(w)
 	}
-	return d.pods.Subscribe(d.views, w)
-}
-
-// ServeLinkerd registers InboundServerPolicies, if policies are configured. caller authenticates a call, and recheck
-// returns a cheaper function that does so again; see inbound.Service.
-func (d *Controller) ServeLinkerd(
-	r grpc.ServiceRegistrar, caller func(context.Context) (namespace, account string, err error),
-	recheck func(context.Context) func() error,
-) {
-	if d == nil || d.env.Proxies.Name == "" {
-		return
-	}
-	s := &inbound.Service{
-		Policies: d.views, Pods: d.pods, Cluster: d.env.Proxies.Name, Settings: *d.env.Linkerd, Caller: caller,
-		Recheck: recheck,
-	}
-	if d.installation != nil {
-		s.Ready = d.installation.tried
-	}
-	pb.RegisterInboundServerPoliciesServer(r, s)
-	d.env.Metrics.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "chancery_policy_linkerd_watches", Help: "Ports whose policy a Linkerd proxy is watching.",
-	}, func() float64 { return float64(s.Watches()) }))
+	return s.index.Subscribe(attachers, w)
 }

@@ -40,13 +40,13 @@ type quotas struct {
 	logger   *slog.Logger
 	attacher *percluster.Attachers
 	seed     maphash.Seed
-	used     quota.Quota[space]  // the cost of the objects that are kept
-	wanted   quota.Quota[space]  // the cost of the kept and the refused objects
-	refused  map[space]*refusals // the namespaces that are closed
+	used     quota.Quota[sourceNamespace]  // the cost of the objects that are kept
+	wanted   quota.Quota[sourceNamespace]  // the cost of the kept and the refused objects
+	refused  map[sourceNamespace]*refusals // the namespaces that are closed
 }
 
-// space is a namespace of one source.
-type space struct{ source, namespace string }
+// sourceNamespace is a namespace of one source.
+type sourceNamespace struct{ source, namespace string }
 
 func objectCost(bytes int) quota.Cost { return quota.Cost{Count: 1, Bytes: bytes} }
 
@@ -56,18 +56,16 @@ type refusals struct {
 	named map[policy.Ref]bool       // the first maxNamedRefusals, which get a status
 }
 
-// limit applies the quotas, and the attacher's limits on sets. Call it before adding objects.
-func (in *Intake) limit(root string, logger *slog.Logger) {
-	in.attacher.Limit()
+func newQuotas(attachers *percluster.Attachers, root string, logger *slog.Logger) *quotas {
 	limit := quota.Cost{Count: maxNamespaceObjects, Bytes: maxNamespaceBytes}
-	in.quotas = &quotas{
-		root: root, logger: logger, attacher: in.attacher, seed: maphash.MakeSeed(),
-		used: quota.Quota[space]{Limit: limit}, wanted: quota.Quota[space]{Limit: limit},
-		refused: map[space]*refusals{},
+	return &quotas{
+		root: root, logger: logger, attacher: attachers, seed: maphash.MakeSeed(),
+		used: quota.Quota[sourceNamespace]{Limit: limit}, wanted: quota.Quota[sourceNamespace]{Limit: limit},
+		refused: map[sourceNamespace]*refusals{},
 	}
 }
 
-// declareLimits exports the usage of the fullest namespace. Call it after limit.
+// declareLimits exports the usage of the fullest namespace.
 func (in *Intake) declareLimits(reg prometheus.Registerer) {
 	fullest := in.quotas.wanted.Fullest
 	limits.DeclareCapacity(reg, "policy_namespace_objects",
@@ -87,17 +85,16 @@ func cost(r *watch.Read) int {
 	return n
 }
 
-// counts reports whether the quotas apply to an object. They exempt files, the root namespace and Namespaces. q may be
-// nil.
+// counts reports whether the quotas apply to an object. They exempt files, the root namespace and Namespaces.
 func (q *quotas) counts(source string, ref policy.Ref) bool {
-	return q != nil && source != sourceFiles && ref.Namespace != q.root && ref.Kind != linkerd.KindNamespace
+	return source != sourceFiles && ref.Namespace != q.root && ref.Kind != linkerd.KindNamespace
 }
 
 // admit charges an object, whose previous version must have been released, and reports whether it may be kept. If not,
 // its namespace is now closed.
 func (q *quotas) admit(source string, k *tracked) bool {
 	ref := k.latest.Ref
-	at := space{source, k.latest.Ref.Namespace}
+	at := sourceNamespace{source, k.latest.Ref.Namespace}
 	if !q.counts(source, ref) {
 		return true
 	}
@@ -126,7 +123,7 @@ func (q *quotas) release(source string, ref policy.Ref, k *tracked) {
 	if !q.counts(source, ref) {
 		return
 	}
-	if at := (space{source, ref.Namespace}); k != nil {
+	if at := (sourceNamespace{source, ref.Namespace}); k != nil {
 		q.used.Release(at, objectCost(k.cost))
 		q.wanted.Release(at, objectCost(k.cost))
 	} else if q.isRefused(source, ref) {
@@ -140,8 +137,8 @@ func (q *quotas) release(source string, ref policy.Ref, k *tracked) {
 }
 
 func (q *quotas) isRefused(source string, ref policy.Ref) bool {
-	at := space{source, ref.Namespace}
-	if q == nil || q.refused[at] == nil {
+	at := sourceNamespace{source, ref.Namespace}
+	if q.refused[at] == nil {
 		return false
 	}
 	_, refused := q.refused[at].costs[ref.GroupKind()][maphash.String(q.seed, ref.Name)]
@@ -150,9 +147,6 @@ func (q *quotas) isRefused(source string, ref policy.Ref) bool {
 
 // relisted forgets the refusals that a list of a kind, or of all if that is empty, is about to replace.
 func (q *quotas) relisted(source, kind string) {
-	if q == nil {
-		return
-	}
 	for at, r := range q.refused {
 		for list, costs := range r.costs {
 			if at.source == source && (kind == "" || list == kind) {
@@ -168,9 +162,6 @@ func (q *quotas) relisted(source, kind string) {
 
 // reopen opens the namespaces that have no refused object left. The attacher must have all their objects by now.
 func (q *quotas) reopen() {
-	if q == nil {
-		return
-	}
 	for at := range q.refused {
 		if q.wanted.Used(at) == q.used.Used(at) {
 			delete(q.refused, at)
@@ -206,9 +197,4 @@ func (in *Intake) refusedStatuses() (all []policy.Status) {
 	}
 	slices.SortFunc(all, func(a, b policy.Status) int { return strings.Compare(a.Ref.String(), b.Ref.String()) })
 	return all
-}
-
-// statuses returns the statuses of the kept objects, followed by those of refused ones.
-func (d *Controller) statuses() []policy.Status {
-	return append(d.views.Statuses(d.knownPods()), d.intake.refusedStatuses()...)
 }

@@ -12,6 +12,36 @@ import (
 	"github.com/chancery-project/chancery/sync/hub"
 )
 
+// AgentReports supplies what agents report about their workloads' policies.
+type AgentReports struct {
+	all      func() []hub.PolicyReport
+	problems func() []hub.PolicyReport // only the reports of a problem
+}
+
+func newAgentReports() *AgentReports {
+	none := func() []hub.PolicyReport { return nil }
+	return &AgentReports{all: none, problems: none}
+}
+
+// SetSources sets the sources of the reports: of all, and a cheaper one for health checks, which need only the reports
+// of a problem. Call it before Controller.Run.
+func (a *AgentReports) SetSources(all, problems func() []hub.PolicyReport) {
+	a.all = all
+	a.problems = problems
+}
+
+// outdated describes the first few workloads that keep their previous policies.
+func (a *AgentReports) outdated() (all []string) {
+	for _, r := range a.problems() {
+		if r.Failure != "" {
+			all = append(all, fmt.Sprintf("workload %s of %s keeps its previous policies: %s",
+				r.Workload, r.Agent, r.Failure))
+		}
+	}
+	slices.Sort(all)
+	return all[:min(len(all), maxNamed)]
+}
+
 // maxRejections limits the rejections reported for one object.
 const maxRejections = 5
 

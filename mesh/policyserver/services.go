@@ -6,7 +6,6 @@ import (
 	"log/slog"
 	"net/netip"
 	"slices"
-	"time"
 
 	pb "github.com/linkerd/linkerd2-proxy-api/go/outbound"
 	"google.golang.org/grpc"
@@ -20,20 +19,17 @@ import (
 
 // ServeOutbound registers OutboundPolicies wherever InboundServerPolicies is served, because a Linkerd proxy has one
 // address for both. clusterDomain is the DNS domain of Services, and check authenticates a call; see outbound.Service.
-// Call it before Run.
-func (d *Controller) ServeOutbound(
+// Call it before Controller.Run.
+func (l *LinkerdProxies) ServeOutbound(
 	r grpc.ServiceRegistrar, clusterDomain string, check func(context.Context) func() error,
 ) error {
-	if d == nil || d.env.Proxies.Name == "" {
-		return nil
-	}
-	cluster := d.env.Proxies
+	cluster := l.env.Proxies
 	index := new(outbound.Index)
-	view, err := d.env.PodWatch.API(cluster.Name, cluster.Kubeconfig)
+	api, err := l.env.PodWatch.API(cluster.Name, cluster.Kubeconfig)
 	if err != nil {
 		return fmt.Errorf("linkerd: watching the services of cluster %s: %w", cluster.Name, err)
 	}
-	d.services = view.Watch(kube.Services, serviceWatch(index, d.env.Logger.With("cluster", cluster.Name)))
+	l.services = api.Watch(kube.Services, serviceWatch(index, l.env.Logger.With("cluster", cluster.Name)))
 	pb.RegisterOutboundPoliciesServer(r, &outbound.Service{Index: index, ClusterDomain: clusterDomain, Check: check})
 	return nil
 }
@@ -71,11 +67,4 @@ func targetOf(o runtime.Object) *outbound.Target {
 		}
 	}
 	return t
-}
-
-func (d *Controller) serviceFailures(minAge time.Duration) []string {
-	if d.services == nil {
-		return nil
-	}
-	return watchFailures(d.services, sourceOf(d.env.Proxies.Name)+" (services)", minAge)
 }

@@ -2,6 +2,7 @@ package policyserver
 
 import (
 	"fmt"
+	"log/slog"
 	"slices"
 	"strings"
 	"sync"
@@ -20,14 +21,6 @@ const (
 	// can have this name.
 	unlistedWaypoint = "chancery:unlisted-waypoint"
 )
-
-// WaypointConfig lets a waypoint serve Services of other namespaces, and so read the policies that target them.
-type WaypointConfig struct {
-	// ServiceAccount is the waypoint's, as NAMESPACE/NAME. Required.
-	ServiceAccount string `json:"serviceAccount"`
-	// Namespaces lists the other namespaces that its `gateway.services` may name. Required.
-	Namespaces []string `json:"namespaces"`
-}
 
 func (p *Settings) checkWaypoints() error {
 	if n := len(p.config.Waypoints); n > maxWaypoints {
@@ -67,24 +60,24 @@ func (p *Settings) unlistedNamespace(w *policy.Workload) string {
 
 // checkingWaypoints keeps follow from giving a workload the policies of another namespace on its agent's claim alone.
 // Such a workload gets a set that denies everything: if it got none, it would keep enforcing a cached one.
-func (d *Controller) checkingWaypoints(
-	follow func(policy.Workload) hub.PolicySubscription,
+func (p *Settings) checkingWaypoints(
+	logger *slog.Logger, follow func(policy.Workload) hub.PolicySubscription,
 ) func(policy.Workload) hub.PolicySubscription {
 	warnings := &rate.Sometimes{Interval: time.Minute}
 	return func(w policy.Workload) hub.PolicySubscription {
-		namespace := d.settings.unlistedNamespace(&w)
+		namespace := p.unlistedNamespace(&w)
 		if namespace == "" {
 			return follow(w)
 		}
 		warnings.Do(func() {
-			d.env.Logger.Warn("a waypoint claims Services of another namespace, and denies all requests; "+
+			logger.Warn("a waypoint claims Services of another namespace, and denies all requests; "+
 				"list it in policy.waypoints if it should serve them",
 				"service_account", w.Namespace+"/"+w.ServiceAccount, "namespace", fmt.Sprintf("%.63s", namespace))
 		})
 		claimed := w.Gateway
-		own := *w.Gateway
-		own.Services = nil
-		w.Gateway = &own
+		unclaimed := *w.Gateway
+		unclaimed.Services = nil
+		w.Gateway = &unclaimed
 		return &closedSubscription{PolicySubscription: follow(w), claimed: claimed}
 	}
 }

@@ -22,13 +22,13 @@ import (
 
 // judgeAtWaypoint corrects the verdict on an object that targets Services, since a waypoint gets those for its whole
 // namespace. It reports false if the object is only for other waypoints.
-func (s *survey) judgeAtWaypoint(c cohort, u *use, set *policy.Set) (concerns bool) {
+func (s *survey) judgeAtWaypoint(c cohort, u *policyUse, set *policy.Set) (concerns bool) {
 	for _, r := range u.targets {
 		service := registry.Name{Namespace: c.Namespace}
 		if r.Kind == "Service" {
 			service = registry.Name{Namespace: u.Ref.Namespace, Name: r.Name}
 		}
-		names := s.mesh.proxies.WaypointsOf(c.cluster, service)
+		names := s.proxies.WaypointsOf(c.cluster, service)
 		if r.Kind == "ServiceEntry" || (r.Kind == "Service" && len(names) == 0) {
 			u.Outcome = enforcement.NotEnforced
 			u.Reason = r.Name + " is not a Service with a cluster IP and the label istio.io/use-waypoint"
@@ -64,7 +64,7 @@ func podsOf(waypoint cohort) registry.Name {
 
 // relaysPast reports whether a waypoint lets callers reach the addresses of a Service's pods despite an object for that
 // Service. An ALLOW policy of the Gateway also applies to the Service, so it admits nobody whom another one keeps out.
-func (s *survey) relaysPast(waypoint cohort, service registry.Name, u *use, set *policy.Set) bool {
+func (s *survey) relaysPast(waypoint cohort, service registry.Name, u *policyUse, set *policy.Set) bool {
 	if u.authorization == nil {
 		return false // a RequestAuthentication alone keeps nobody out
 	}
@@ -103,7 +103,7 @@ func (s *survey) bypassed(waypoint cohort, service registry.Name) (name string) 
 	defer func() { s.bypasses.Store(key, name) }()
 	for b, p := range s.backendsOf(waypoint, service) {
 		// The service account of a canary waypoint has its Gateway's name.
-		accounts := append([]string{waypoint.Account}, s.mesh.proxies.WaypointsOf(waypoint.cluster, b.Service)...)
+		accounts := append([]string{waypoint.Account}, s.proxies.WaypointsOf(waypoint.cluster, b.Service)...)
 		if s.admitsOthers(waypoint.cluster, p, b.Port, accounts) {
 			return b.Service.Name
 		}
@@ -117,15 +117,15 @@ func (s *survey) backendsOf(waypoint cohort, services ...registry.Name) iter.Seq
 		seen := map[[3]any]bool{}
 		var all []registry.Backend
 		for _, service := range services {
-			all = append(all, s.mesh.proxies.BackendsOf(waypoint.cluster, service)...)
+			all = append(all, s.proxies.BackendsOf(waypoint.cluster, service)...)
 		}
 		for _, b := range all {
-			p := s.mesh.proxies.Pods[waypoint.cluster].Get(b.Service.Namespace, b.Pod)
+			p := s.proxies.Pods[waypoint.cluster].Get(b.Service.Namespace, b.Pod)
 			if p == nil || seen[[3]any{p.Template, b.Service, b.Port}] {
 				continue
 			}
 			seen[[3]any{p.Template, b.Service, b.Port}] = true
-			names := s.mesh.proxies.WaypointsOf(waypoint.cluster, b.Service)
+			names := s.proxies.WaypointsOf(waypoint.cluster, b.Service)
 			if slices.Contains(names, waypoint.Labels[gateway.NameLabel]) && !yield(b, p) {
 				return
 			}
@@ -145,7 +145,7 @@ func (s *survey) admitsOthers(cluster string, p *podwatch.Pod, port uint16, acco
 		return false // its proxy is sent a denial
 	}
 	q := policy.Query{Capability: policy.Ztunnel, Destination: netip.AddrPortFrom(netip.IPv4Unspecified(), port)}
-	for _, id := range witness.Peers(s.env.Domain, nil, set) {
+	for _, id := range witness.Peers(s.domain, nil, set) {
 		namespace, account, _ := id.Workload()
 		isWaypoint := namespace == p.Namespace && slices.Contains(accounts, account)
 		q.Peer.ID = id
@@ -157,11 +157,11 @@ func (s *survey) admitsOthers(cluster string, p *podwatch.Pod, port uint16, acco
 }
 
 // countAtWaypointsZtunnel counts the policies that select a waypoint's pods, which its Envoy does not get.
-func (s *survey) countAtWaypointsZtunnel(m *members, set *policy.Set) {
+func (s *survey) countAtWaypointsZtunnel(m *cohortMembers, set *policy.Set) {
 	w := set.Workload
 	w.Gateway = new(policy.Gateway) // package wds also subscribes with an empty Gateway for ztunnel
-	served, seen := s.mesh.proxies.Ztunnel(m.cluster, m.pods[0].Node)
-	for _, a := range cmp.Or(s.views.Preview(w), new(policy.Set)).Authorizations {
+	served, seen := s.proxies.Ztunnel(m.cluster, m.pods[0].Node)
+	for _, a := range cmp.Or(s.attachers.Preview(w), new(policy.Set)).Authorizations {
 		if len(a.Target.Labels) > 0 {
 			v := useOf(a, true).row.Judge(dataplane.Ztunnel, m.setup.With(enforcement.ServesZtunnel, served), seen)
 			s.coverageOf(m.cluster, a.Ref).shares.Add(v, m.Group)
@@ -171,7 +171,7 @@ func (s *survey) countAtWaypointsZtunnel(m *members, set *policy.Set) {
 
 // countBehindWaypoint counts the backends' ALLOW policies that no longer keep anybody out: the backends admit the
 // waypoint by the policy that `chancery proxy waypoint` prints, and the waypoint admits every client.
-func (s *survey) countBehindWaypoint(m *members, set *policy.Set) {
+func (s *survey) countBehindWaypoint(m *cohortMembers, set *policy.Set) {
 	name := m.Labels[gateway.NameLabel]
 	printed := func(a *policy.Authorization) bool {
 		return allows(a) && gateway.AdmitsWaypoint(a.Ref.Name, name)
@@ -201,14 +201,14 @@ func (s *survey) countBehindWaypoint(m *members, set *policy.Set) {
 // countWithoutWaypoint counts the pods of a Service as a gap of each policy that targets it and reaches no proxy.
 func (s *survey) countWithoutWaypoint() {
 	for ref, targets := range s.intake.forServices() {
-		for cluster, watch := range s.mesh.proxies.Pods {
+		for cluster, watch := range s.proxies.Pods {
 			source, _ := s.intake.locate(cluster, ref)
-			if source == "" || s.objects[located{cluster, ref}] != nil {
+			if source == "" || s.objects[objectInCluster{cluster, ref}] != nil {
 				continue
 			}
 			counted := map[string]bool{}
 			for _, name := range targets {
-				for _, b := range s.mesh.proxies.BackendsOf(cluster, registry.Name{Namespace: ref.Namespace, Name: name}) {
+				for _, b := range s.proxies.BackendsOf(cluster, registry.Name{Namespace: ref.Namespace, Name: name}) {
 					p := watch.Get(ref.Namespace, b.Pod)
 					if p == nil || counted[b.Pod] {
 						continue
@@ -222,23 +222,4 @@ func (s *survey) countWithoutWaypoint() {
 			}
 		}
 	}
-}
-
-// forServices returns the Services that each object restricts by targetRefs.
-func (in *Intake) forServices() map[policy.Ref][]string {
-	in.mu.Lock()
-	defer in.mu.Unlock()
-	all := map[policy.Ref][]string{}
-	for _, objects := range in.objects {
-		for ref, k := range objects {
-			a := k.latest.Authorization
-			advisory := a != nil && (a.DryRun || a.Action == policy.Audit)
-			for _, r := range k.latest.Target.Refs {
-				if r.Kind == "Service" && r.Name != "" && !advisory {
-					all[ref] = append(all[ref], r.Name)
-				}
-			}
-		}
-	}
-	return all
 }

@@ -1,25 +1,21 @@
 package policyserver
 
 import (
-	"cmp"
+	"bytes"
 	"fmt"
 	"os"
-	"strings"
-	"time"
 
+	admissionv1 "k8s.io/api/admission/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	exact "k8s.io/apimachinery/pkg/util/json"
 
-	"github.com/chancery-project/chancery/internal/yamldoc"
 	"github.com/chancery-project/chancery/kube"
-	"github.com/chancery-project/chancery/kube/volumes"
 	"github.com/chancery-project/chancery/kube/webhook"
 	meshlinkerd "github.com/chancery-project/chancery/mesh/linkerd"
 	"github.com/chancery-project/chancery/mesh/policyserver/watch"
+	"github.com/chancery-project/chancery/mesh/registry"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/linkerd"
-	"github.com/chancery-project/chancery/policy/lint"
-	"github.com/chancery-project/chancery/policy/workloads"
 )
 
 // WebhookPath is the URL path that the API server calls.
@@ -33,128 +29,57 @@ func newBundle(cluster *kube.API, name string) *webhook.Bundle {
 	})
 }
 
-// openHook prepares the validating admission webhook. It is deployed with failurePolicy Ignore, because invalid objects
-// deny anyway and an outage must not block a fix.
-func (d *Controller) openHook() error {
-	c := d.settings.webhook
-	if c == nil {
-		return nil
-	}
-	view, err := d.env.PodWatch.API(d.hookCluster().name, d.hookCluster().kubeconfig)
+// openWebhook prepares the validating admission webhook. It is deployed with failurePolicy Ignore, because invalid
+// objects deny anyway and an outage must not block a fix.
+func openWebhook(c *WebhookConfig, caller cluster, v *validator) (*webhook.Server, error) {
+	env := v.env
+	api, err := env.PodWatch.API(caller.name, caller.kubeconfig)
 	if err != nil {
-		return fmt.Errorf("policy.webhook: %w", err)
+		return nil, fmt.Errorf("policy.webhook: %w", err)
 	}
-	handler := &watch.Webhook{Options: d.istioOptions(), Check: d.check, Logger: d.env.Logger}
+	handler := &watch.Webhook{Options: istioOptions(v.parser), Parse: v.parse, Check: v.lint, Logger: env.Logger}
 	if os.Getenv(ownsCRDsVariable) != "" {
 		handler.Refuse = refuseEntry
 	}
-	handler.Parse = func(data []byte, namespace string) (policy.Object, bool) {
-		if o, is := reviewWorkload(data); is {
-			return o, len(o.Warnings) > 0
-		}
-		// Without the group `linkerd`, Linkerd's kinds are left to another controller.
-		if o, ours := d.parseMeshObject(data, namespace); ours || d.env.Linkerd == nil {
-			return o, ours
-		}
-		p := d.parse
-		p.DefaultNamespace = namespace
-		return parseKnown(p, data, "admission")
-	}
-	d.hook = &webhook.Server{
+	s := &webhook.Server{
 		Name: "policy", Key: "policy.webhook.listen", Address: c.Listen,
-		Path: WebhookPath, Handler: handler, Bundle: newBundle(view, c.Configuration),
-		Env: webhook.Env{Authority: d.env.Authority, Certificate: d.env.Certificate, Logger: d.env.Logger},
+		Path: WebhookPath, Handler: handler, Bundle: newBundle(api, c.Configuration),
+		Env: webhook.Env{Authority: env.Authority, Certificate: env.Certificate, Logger: env.Logger},
 	}
-	d.openRedirect(view)
-	return nil
+	if env.Linkerd != nil && len(env.Linkerd.ProxyEnv) > 0 {
+		s.Others = map[string]*webhook.Server{caller.name: newRedirect(api, s.Env, env.Linkerd)}
+	}
+	return s, nil
 }
 
-// openRedirect adds the webhook that points Linkerd's proxies at the servers.
-func (d *Controller) openRedirect(view *kube.API) {
-	if d.env.Linkerd == nil || len(d.env.Linkerd.ProxyEnv) == 0 {
-		return
-	}
+// newRedirect returns the webhook that points Linkerd's proxies at the servers.
+func newRedirect(api *kube.API, env webhook.Env, settings *linkerd.Settings) *webhook.Server {
 	const manifest = "deploy/kubernetes/linkerd-redirect"
-	bundle := webhook.NewBundle(view, webhook.Configuration{
+	bundle := webhook.NewBundle(api, webhook.Configuration{
 		Kind: "MutatingWebhookConfiguration", Name: meshlinkerd.RedirectConfiguration, Manifest: manifest, RBAC: manifest,
 	})
-	d.hook.Others = map[string]*webhook.Server{d.hookCluster().name: {
-		Env: d.hook.Env, Name: "linkerd", Path: meshlinkerd.RedirectPath, Bundle: bundle,
-		Handler: meshlinkerd.NewRedirector(view, d.env.Linkerd.ControlNamespace, d.env.Linkerd.ProxyEnv),
-	}}
+	return &webhook.Server{
+		Env: env, Name: "linkerd", Path: meshlinkerd.RedirectPath, Bundle: bundle,
+		Handler: meshlinkerd.NewRedirector(api, settings.ControlNamespace, settings.ProxyEnv),
+	}
 }
 
-// reviewWorkload returns the warnings about the volumes of a pod or of its controller. It never has errors.
-func reviewWorkload(data []byte) (_ policy.Object, isWorkload bool) {
-	var head metav1.PartialObjectMetadata
-	_ = exact.Unmarshal(data, &head) // after an error, the kind is empty and so not a workload's
-	if !workloads.Known(yamldoc.Document{APIVersion: head.APIVersion, Kind: head.Kind}) {
-		return policy.Object{}, false
-	}
-	o := policy.Object{Ref: policy.Ref{Kind: head.Kind, Name: cmp.Or(head.Name, head.GenerateName)}}
-	for _, mistake := range volumes.CheckObject(data) {
-		o.Warnings = append(o.Warnings, policy.Problem{Message: mistake})
-	}
-	return o, true
-}
+// ownsCRDsVariable is set by a chart that installs Istio's CRDs.
+const ownsCRDsVariable = "CHANCERY_OWNS_MESH_CRDS"
 
-func (d *Controller) hookCluster() cluster { return d.settings.clusters[d.settings.webhookOf] }
-
-// check returns the warnings that `chancery policy check` has for a valid object by itself.
-func (d *Controller) check(o policy.Object) (errors, warnings []policy.Problem) {
-	o.Warnings = nil // the webhook adds those
-	if o.Ref.Group == linkerd.Group && o.Ref.Kind == linkerd.KindServerAuthorization {
-		warnings = []policy.Problem{{Message: "ServerAuthorization is deprecated; `chancery policy convert` writes " +
-			"the equivalent AuthorizationPolicy"}}
-	}
-	mesh := d.meshNow()
-	if o.Authorization != nil && d.selectsOnlyGateways(&o.Target) {
-		mesh.Paths = policy.PathMerge
-	}
-	for _, f := range lint.Run(lint.Input{Mesh: mesh, Objects: []policy.Object{o}}) {
-		if f.ID != lint.TokenNotRequired && f.ID != lint.NoTokens { // these two depend on other objects
-			warnings = append(warnings, policy.Problem{Field: f.Field, Message: f.Message})
-		}
-	}
-	return nil, warnings
-}
-
-// selectsOnlyGateways reports whether a target has pods, and all of them normalize paths as gateways do.
-func (d *Controller) selectsOnlyGateways(t *policy.Target) (some bool) {
-	watch := d.mesh.proxies.Pods[d.hookCluster().name]
-	if watch == nil {
-		return false
-	}
-	for _, p := range watch.All() {
-		if cmp.Or(t.Namespace, p.Namespace) != p.Namespace || !t.Selects(p.Labels) {
-			continue
-		}
-		if w := (policy.Workload{Labels: p.Labels}); !w.Edge().StrictPaths {
-			return false
-		}
-		some = true
-	}
-	return some
-}
-
-// Webhook returns the admission webhook, or nil if it is not configured. d may be nil.
-func (d *Controller) Webhook() *webhook.Server {
-	if d == nil {
+// refuseEntry returns why Istio would refuse a ServiceEntry. An update that leaves a stored spec as it is may proceed.
+func refuseEntry(q *admissionv1.AdmissionRequest) []policy.Problem {
+	if q.Kind.Group != registry.ServiceEntries.Group || q.Kind.Kind != registry.ServiceEntries.Kind {
 		return nil
 	}
-	return d.hook
-}
-
-// unwritten returns the errors of cluster writes that have failed for at least minAge, or "".
-func (d *Controller) unwritten(minAge time.Duration) string {
-	var all []string
-	for _, r := range d.readers {
-		if why := r.unwritten(minAge); why != "" {
-			all = append(all, why)
-		}
+	var options metav1.CreateOptions
+	var before, after withSpec
+	// What is absent stays empty.
+	_ = exact.Unmarshal(q.Options.Raw, &options)
+	_ = exact.Unmarshal(q.OldObject.Raw, &before)
+	_ = exact.Unmarshal(q.Object.Raw, &after)
+	if q.Operation == admissionv1.Update && bytes.Equal(before.Spec, after.Spec) {
+		return nil
 	}
-	if err := d.hook.Failure(minAge); err != nil {
-		all = append(all, err.Error())
-	}
-	return strings.Join(all, "; ")
+	return registry.IstioRefuses(q.Object.Raw, options.FieldValidation == metav1.FieldValidationStrict)
 }

@@ -156,7 +156,9 @@ func (a *Attacher) SetMesh(mesh policy.Mesh) {
 			a.objectIndex.add(e, filed(e.now.object, mesh.RootNamespace))
 			before := e.now
 			e.now.auth = partOf(before.object, &mesh).auth // the trust domains may have changed
-			a.limits.weigh(before, e.now, &mesh)
+			if a.limits != nil {
+				a.limits.weigh(before, e.now, &mesh)
+			}
 		}
 	}
 	a.all()

@@ -151,6 +151,8 @@ func (a *Attacher) reindex(e *entry) (change, bool) {
 		a.objectIndex.add(e, filed(next.object, a.mesh.RootNamespace))
 	}
 	e.now = next
-	a.limits.weigh(before, next, &a.mesh)
+	if a.limits != nil {
+		a.limits.weigh(before, next, &a.mesh)
+	}
 	return change{e, before, next}, true
 }

@@ -24,7 +24,7 @@ const (
 
 var strict = policy.PeerModes{Mode: policy.Strict}
 
-// limits keeps each namespace's sets within its budgets. Methods that only record or report accept nil.
+// limits keeps each namespace's sets within its budgets.
 type limits struct {
 	auths    map[*policy.Authorization]int // the weight of each policy in effect
 	requests map[*policy.RequestAuthentication]int
@@ -95,10 +95,10 @@ func (a *Attacher) Closed() (all []string) {
 
 // warning says what a limit closes in a namespace, or returns "".
 func (l *limits) warning(namespace string) string {
-	if denial := l.closure(namespace); denial != nil {
+	if denial := l.closed[namespace]; denial != nil {
 		return "all traffic is denied: " + denial.Broken
 	}
-	if l == nil || len(l.over[namespace]) == 0 {
+	if len(l.over[namespace]) == 0 {
 		return ""
 	}
 	var first *node
@@ -113,19 +113,8 @@ func (l *limits) warning(namespace string) string {
 		text.Count(count, "workload"), first.named(first.names()[0]), l.over[namespace][first])
 }
 
-// closure returns the denial that CloseNamespace has set for a namespace, or nil.
-func (l *limits) closure(namespace string) *policy.Authorization {
-	if l == nil {
-		return nil
-	}
-	return l.closed[namespace]
-}
-
 // weigh records the weight of an object's new version.
 func (l *limits) weigh(before, next part, m *policy.Mesh) {
-	if l == nil {
-		return
-	}
 	delete(l.auths, before.auth)
 	delete(l.requests, before.request)
 	if weight := next.weight(len(m.TrustDomains)); next.auth != nil {
@@ -137,9 +126,6 @@ func (l *limits) weigh(before, next part, m *policy.Mesh) {
 
 // forget releases what a workload's set is charged for.
 func (l *limits) forget(n *node) {
-	if l == nil {
-		return
-	}
 	own := n.workload.Namespace
 	l.held.Release(own, quota.Cost{Bytes: n.held})
 	n.held = 0
@@ -174,8 +160,11 @@ func (a *Attacher) HeldUsage() (used, limit int64) {
 // other workloads leave a single byte.
 func (a *Attacher) refusal(n *node) *policy.Authorization {
 	l := a.limits
+	if l == nil {
+		return nil
+	}
 	own := n.workload.Namespace
-	if denial := l.closure(own); l == nil || denial != nil || l.held.Fits(own, quota.Cost{Bytes: 1 - n.held}) {
+	if denial := l.closed[own]; denial != nil || l.held.Fits(own, quota.Cost{Bytes: 1 - n.held}) {
 		return denial
 	}
 	return policy.OverLimit(own, fmt.Sprintf("the policy sets of the namespace's workloads take more than %d MiB; "+

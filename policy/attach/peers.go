@@ -6,7 +6,7 @@ import "github.com/chancery-project/chancery/policy"
 func (a *Attacher) Peer(w policy.Workload) policy.PeerModes {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.limits.closure(w.Namespace) != nil {
+	if a.limits != nil && a.limits.closed[w.Namespace] != nil {
 		return strict
 	}
 	return a.join(a.peersOf(&node{workload: w}))

@@ -112,8 +112,10 @@ func (a *Attacher) status(
 		Errors: v.newest.Errors, Warnings: slices.Clone(v.newest.Warnings)}
 	s.LastGood = !s.Accepted && v.good != nil
 	s.Ignored = !s.Accepted && !s.LastGood && v.newest.Advisory
-	if why := a.limits.warning(e.ref.Namespace); why != "" {
-		s.Warnings = append(s.Warnings, policy.Problem{Message: why})
+	if a.limits != nil {
+		if why := a.limits.warning(e.ref.Namespace); why != "" {
+			s.Warnings = append(s.Warnings, policy.Problem{Message: why})
+		}
 	}
 	if e.now.resolved() {
 		if r := reviewed[e.ref]; r != nil {

@@ -90,8 +90,10 @@ func (s *Subscription) Close() {
 	if last == 0 {
 		delete(a.followed, n.key)
 		a.index.remove(n)
-		a.limits.forget(n)
-		a.reopen(n.workload.Namespace)
+		if a.limits != nil {
+			a.limits.forget(n)
+			a.reopen(n.workload.Namespace)
+		}
 	}
 }
 

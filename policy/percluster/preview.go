@@ -12,7 +12,7 @@ func (v *Attachers) Preview(w policy.Workload) *policy.Set {
 	return cmp.Or(v.own[w.Cluster], v.all).Preview(w)
 }
 
-// Objects returns the objects in effect in each view. One that is in several views is repeated.
+// Objects returns the objects in effect in each attacher. One that is in several attachers is repeated.
 func (v *Attachers) Objects() (all []policy.Object) {
 	for _, a := range v.feeds[""] {
 		all = append(all, a.Objects()...)
@@ -21,7 +21,7 @@ func (v *Attachers) Objects() (all []policy.Object) {
 }
 
 // Outgrown returns the namespaces whose policies fit into a workload's set now, but would not with the given settings.
-// A namespace is repeated if that is so in several views.
+// A namespace is repeated if that is so in several attachers.
 func (v *Attachers) Outgrown(mesh policy.Mesh) (namespaces []string) {
 	for _, a := range v.feeds[""] {
 		namespaces = append(namespaces, a.Outgrown(mesh)...)

@@ -77,7 +77,7 @@ func (v *Attachers) Generation() uint64 {
 // Touched returns how many sets have been recomputed.
 func (v *Attachers) Touched() uint64 { return collect.Sum(v.feeds[""], (*attach.Attacher).Touched) }
 
-// HeldUsage returns the memory that the sets of the fullest namespace in any view take, and its limit.
+// HeldUsage returns the memory that the sets of the fullest namespace in any attacher take, and its limit.
 func (v *Attachers) HeldUsage() (used, limit int64) {
 	for _, a := range v.feeds[""] {
 		held, most := a.HeldUsage()
@@ -152,7 +152,7 @@ func (v *Attachers) Statuses(known []policy.Workload) (all []policy.Status) {
 	return all
 }
 
-// StatusesOf returns the statuses of one cluster's objects. For a cluster without a view of its own, it returns those
+// StatusesOf returns the statuses of one cluster's objects. For a cluster without an attacher of its own, it returns those
 // of all objects.
 func (v *Attachers) StatusesOf(cluster string, known []policy.Workload) (all []policy.Status) {
 	own := v.own[cluster]

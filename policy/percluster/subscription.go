@@ -17,12 +17,12 @@ type Subscription interface {
 	Close()
 }
 
-// Share keeps a workload's set up to date until Close, like attach.Attacher.Share. Workload.Cluster selects the view.
+// Share keeps a workload's set up to date until Close, like attach.Attacher.Share. Workload.Cluster selects the attacher.
 func (v *Attachers) Share(w policy.Workload) Subscription {
 	if len(v.own) == 0 {
 		return v.all.Share(w)
 	}
-	s := &subscription{views: v, workload: w}
+	s := &subscription{attachers: v, workload: w}
 	if own := v.own[w.Cluster]; own != nil {
 		s.own = own.Share(w)
 		s.own.OnChange(s.announce)
@@ -39,9 +39,9 @@ func (v *Attachers) Share(w policy.Workload) Subscription {
 
 // subscription combines a workload's sets on a server with several clusters.
 type subscription struct {
-	views    *Attachers
+	attachers    *Attachers
 	workload policy.Workload
-	// own follows the view of the workload's cluster, and is nil if it has none. all follows the view of all clusters,
+	// own follows the attacher of the workload's cluster, and is nil if it has none. all follows the attacher of all clusters,
 	// and is nil if own is set and the clusters are isolated.
 	own, all *attach.Subscription
 	changed  notify.Signal
@@ -76,7 +76,7 @@ func (s *subscription) Set() (*policy.Set, uint64, <-chan struct{}) {
 		set, _, _ = s.own.Set()
 	case s.own != nil:
 		set, _ = s.inherit()
-	case s.views.Known(""): // wait for all sources: stored objects may be older than the agent's
+	case s.attachers.Known(""): // wait for all sources: stored objects may be older than the agent's
 		set, _, _ = s.all.Set()
 	}
 	if set == nil {
@@ -85,16 +85,16 @@ func (s *subscription) Set() (*policy.Set, uint64, <-chan struct{}) {
 	return set, set.Generation, changed
 }
 
-// inherit returns the set of a workload that has both views, or nil while either is not known.
+// inherit returns the set of a workload that has both attachers, or nil while either is not known.
 func (s *subscription) inherit() (*policy.Set, Outcome) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	var in inputs
 	in.own, _, _ = s.own.Set()
 	in.all, _, _ = s.all.Set()
-	s.views.mu.Lock()
-	in.annotated = s.views.annotated[[2]string{s.workload.Cluster, s.workload.Namespace}]
-	s.views.mu.Unlock()
+	s.attachers.mu.Lock()
+	in.annotated = s.attachers.annotated[[2]string{s.workload.Cluster, s.workload.Namespace}]
+	s.attachers.mu.Unlock()
 	if in.own == nil || in.all == nil || in == s.inputs {
 		return s.set, s.outcome
 	}
@@ -119,7 +119,7 @@ func (s *subscription) Close() {
 			inner.Close()
 		}
 	}
-	s.views.mu.Lock()
-	defer s.views.mu.Unlock()
-	delete(s.views.subscriptions, s)
+	s.attachers.mu.Lock()
+	defer s.attachers.mu.Unlock()
+	delete(s.attachers.subscriptions, s)
 }

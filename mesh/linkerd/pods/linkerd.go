@@ -17,11 +17,8 @@ func (x *Index) Inherit(cluster string, inherit func(policy.Pod) *policy.Pod) {
 	}
 }
 
-// Details returns a pod's details or nil, and whether a Linkerd proxy watches its policies here. x may be nil.
+// Details returns a pod's details or nil, and whether a Linkerd proxy watches its policies here.
 func (x *Index) Details(cluster string, key Key) (_ *policy.Pod, watched bool) {
-	if x == nil {
-		return nil, false
-	}
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	if w := x.pods[cluster][key]; w != nil {

@@ -21,7 +21,7 @@ const newPodWait = 2 * time.Second
 // no goroutine, and the replicas of a workload share their set.
 type Subscription struct {
 	index    *Index
-	views    *percluster.Attachers
+	attachers    *percluster.Attachers
 	changed  notify.Signal
 	onChange atomic.Pointer[func()]
 
@@ -34,7 +34,7 @@ type Subscription struct {
 
 // Subscribe keeps a workload's set up to date until Close.
 func (x *Index) Subscribe(v *percluster.Attachers, workload policy.Workload) *Subscription {
-	s := &Subscription{index: x, views: v, workload: workload}
+	s := &Subscription{index: x, attachers: v, workload: workload}
 	key := keyOf(&workload)
 	x.mu.Lock()
 	x.subscriptions[key] = append(slices.Clip(x.subscriptions[key]), s) // a copy, which updates read without the lock
@@ -63,7 +63,7 @@ func (s *Subscription) update(waited bool) {
 		}
 		return
 	}
-	next := s.views.Share(s.workload)
+	next := s.attachers.Share(s.workload)
 	next.OnChange(s.announce)
 	s.release()
 	s.inner = next

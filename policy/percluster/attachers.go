@@ -24,7 +24,7 @@ type Source struct {
 	Namespaces bool
 }
 
-// Config configures Views.
+// Config configures Attachers.
 type Config struct {
 	Mesh     policy.Mesh
 	Sources  []Source
@@ -33,14 +33,14 @@ type Config struct {
 	Isolated bool
 }
 
-// Views holds the policies of each cluster. A view is an attach.Attacher with the objects of some sources. Views is
-// safe for concurrent use, but one source's changes must not overlap.
+// Attachers holds the policies of each cluster, in one attach.Attacher for each that has the objects of its sources.
+// It is safe for concurrent use, but one source's changes must not overlap.
 type Attachers struct {
 	mesh    atomic.Value                // policy.Mesh
-	all     *attach.Attacher            // the view with the objects of all sources
+	all     *attach.Attacher            // the attacher with the objects of all sources
 	own     map[string]*attach.Attacher // by cluster; empty unless there are several
 	sources map[string]Source
-	// feeds has the views that each source's objects go to. The entry "" lists every view, and serves the sources that
+	// feeds has the attachers that each source's objects go to. The entry "" lists every attacher, and serves the sources that
 	// have no entry.
 	feeds    map[string][]*attach.Attacher
 	isolated bool
@@ -53,7 +53,7 @@ type Attachers struct {
 	subscriptions map[*subscription]bool       // empty unless there are several clusters
 }
 
-// Of returns Views in which every cluster has the policies of one Attacher.
+// Of returns Attachers in which every cluster has the policies of one Attacher.
 func Of(a *attach.Attacher) *Attachers {
 	return &Attachers{
 		all: a, feeds: map[string][]*attach.Attacher{"": {a}}, closed: map[string]map[string]string{},
@@ -62,7 +62,7 @@ func Of(a *attach.Attacher) *Attachers {
 	}
 }
 
-// New returns empty Views. A cluster's sets are nil until the sources that they depend on are ready.
+// New returns empty Attachers. A cluster's sets are nil until the sources that they depend on are ready.
 func New(c Config) *Attachers {
 	var names []string
 	hasPolicies := map[string]bool{}
@@ -115,7 +115,7 @@ func (v *Attachers) Owns(cluster, source string) bool {
 	return slices.Contains(v.fedBy(source), cmp.Or(v.own[cluster], v.all))
 }
 
-// fedBy returns the views that get a source's objects.
+// fedBy returns the attachers that get a source's objects.
 func (v *Attachers) fedBy(source string) []*attach.Attacher {
 	if some := v.feeds[source]; some != nil {
 		return some
@@ -234,7 +234,7 @@ func (v *Attachers) Mesh() policy.Mesh {
 	return mesh
 }
 
-// Limit turns on the limits of attach.Attacher.Limit in every view.
+// Limit turns on the limits of attach.Attacher.Limit in every attacher.
 func (v *Attachers) Limit() {
 	for _, a := range v.feeds[""] {
 		a.Limit()

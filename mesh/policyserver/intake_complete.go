@@ -1,7 +1,6 @@
 package policyserver
 
 import (
-	"fmt"
 	"maps"
 	"slices"
 
@@ -12,8 +11,8 @@ import (
 // inherit its restrictions, so they need all its objects. A source is complete if the intake has had all its objects at
 // some time, in this run or in the one that stored them.
 
-// ready marks a source as synced.
-func (in *Intake) ready(source string) {
+// markSynced marks a source as synced.
+func (in *Intake) markSynced(source string) {
 	in.markComplete(source)
 	in.attacher.Ready(source)
 }
@@ -43,30 +42,4 @@ func (in *Intake) useStored() {
 	for _, source := range in.completeSources() {
 		in.attacher.Lost(source)
 	}
-}
-
-// Needed returns why the server cannot give other clusters their policies without a cluster, or nil. d may be nil.
-func (d *Controller) Needed(name string) error {
-	if d == nil || !d.views.Inherits() || !slices.Contains(d.views.Clusters(), name) {
-		return nil
-	}
-	complete := d.intake.completeSources()
-	hasPolicies := slices.ContainsFunc(d.settings.clusters, func(c cluster) bool { return c.name == name })
-	policiesRead := !hasPolicies || slices.Contains(complete, sourceOf(name))
-	namespacesRead := d.env.Linkerd == nil || slices.Contains(complete, namespacesOf(name))
-	if policiesRead && namespacesRead {
-		return nil
-	}
-	return fmt.Errorf("other clusters inherit the restrictions of cluster %s, and this replica has never read them; "+
-		"set policy.isolateClusters to go on without them", name)
-}
-
-// unserved names the clusters whose agents get no policies, if those of others do.
-func (d *Controller) unserved() (all []string) {
-	for _, name := range d.views.Clusters() {
-		if !d.serves(name) && !d.unread() {
-			all = append(all, "the agents of cluster "+name+" get no policies from this replica")
-		}
-	}
-	return all
 }

@@ -13,7 +13,7 @@ import (
 // issued records a certificate before it is delivered.
 func (s *Service) issued(ctx context.Context, c caller, g grant, r certRequest, cert *ca.Certificate) {
 	s.sampler.Offer(cert) // it verifies some certificates, as a peer would
-	s.agents.Issued(r.api, g.id.String(), cert.NotAfter)
+	s.agents.Issuances.Add(r.api, g.id.String(), cert.NotAfter)
 	if r.trial { // keep it out of the ledger, so that no rotation waits for it
 		s.logger.Info("issued a trial certificate", "spiffe_id", g.id.String(), "issuer", g.by.Issuer().SKI())
 		return
@@ -38,7 +38,7 @@ func (s *Service) reserve(ctx context.Context, i *ca.Issuer, asked time.Duration
 // bundle that the client is taken to have.
 func (s *Service) recordIssued(ctx context.Context, c caller, g grant, r certRequest, leaf evidence.Leaf) {
 	if len(r.agent) > 0 {
-		s.ledger.ToAgentFrom(c.ID.String(), r.agent, c.attestation.PodHash, s.origin(c, r.pod != ""), leaf)
+		s.ledger.Recorder.ToAgentFrom(c.ID.String(), r.agent, c.attestation.PodHash, s.origin(c, r.pod != ""), leaf)
 		s.observeIssued(c, g, r, leaf)
 		return
 	}
@@ -59,5 +59,5 @@ func (s *Service) recordIssued(ctx context.Context, c caller, g grant, r certReq
 	if c.shown != nil {
 		who.Shown = hex.EncodeToString(c.shown.SerialNumber.Bytes())
 	}
-	s.ledger.ToClient(who, leaf)
+	s.ledger.Recorder.ToClient(who, leaf)
 }

@@ -88,7 +88,7 @@ func (p *sourcePair) run(w *world.World) {
 		switch {
 		case phase == document.PhaseDistribute && p.to.Kind == "offline":
 			a := p.servers[1].authority
-			p.Check(a.Import(t.Context(), "test", must(p.to.Sign(t.Context(), must(a.Request(t.Context(), "test", "", false))))))
+			p.Check(a.Importer.Import(t.Context(), "test", must(p.to.Sign(t.Context(), must(a.Requests.ForAdmin(t.Context(), "test", "", false))))))
 		case phase == document.PhaseActivate && p.reason == "compromise":
 			p.refusesTheTaintedKey(controller.Change{What: "rollback"})
 		case p.reason == "rollback" && i == 3:
@@ -148,7 +148,7 @@ func (p *sourcePair) start() {
 			p.Within(time.Minute, p.reportsOnly("root.offered", "`chancery rotate start --root --new-root "+with+"`"))
 			p.Check(p.trustsOnly(p.oldRoot)())
 		}
-		p.Replicas[1].Do(func() { must(p.servers[1].rotation.Plan(q)) })
+		p.Replicas[1].Do(func() { must(p.servers[1].rotation.Planner.Plan(q)) })
 		p.Check(p.rotateAt(1, q))
 	}
 	p.Within(time.Minute, func() error {
@@ -196,7 +196,7 @@ func (p *sourcePair) finish() {
 		t.Fatalf("the rotation finished as %+v", past)
 	}
 	p.Within(time.Minute, p.trustsOnly(past.ToRoot))
-	root := p.state().Get(document.KindRoot, past.ToRoot)
+	root := p.state().Authorities.Get(document.KindRoot, past.ToRoot)
 	if (len(root.Key) > 0) != (stays.Kind == "sealed") || (root.KeyRef != "") != (stays.Kind == "key-store") {
 		t.Errorf("the root's key is sealed: %t, or is %q", len(root.Key) > 0, root.KeyRef)
 	}

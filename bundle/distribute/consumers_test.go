@@ -87,7 +87,7 @@ func TestD4EvidenceIsOfTheVersionThatIsAcknowledged(t *testing.T) {
 		for deadline := time.Now().Add(wait.Limit); ; time.Sleep(5 * time.Millisecond) {
 			all := a.config.StatusRecords.All()
 			for _, n := range all { // must be true of every record written
-				if doc := a.authority.Document(); n.Acknowledged == doc.Version && !n.Evidence.Goal.Equal(doc.Domains[td.String()].Goal()) {
+				if doc := a.authority.Document(); n.Acknowledged == doc.Version && !n.Evidence.Goal.Equal(doc.Domains[td.String()].Succession().Goal()) {
 					t.Fatalf("version %d is acknowledged with evidence for %+v", n.Acknowledged, n.Evidence.Goal)
 				}
 				if ok(n) {
@@ -101,7 +101,7 @@ func TestD4EvidenceIsOfTheVersionThatIsAcknowledged(t *testing.T) {
 	}
 	id := []byte("sixteen bytes ID")
 	consumer := evidence.Agent("spiffe://cluster.local/ns/foo/sa/web", id)
-	a.Consumers().ToAgent("spiffe://cluster.local/ns/foo/sa/web", id, evidence.Leaf{Issuer: "aa", NotAfter: time.Now().Add(time.Hour)})
+	a.Consumers().Recorder.ToAgent("spiffe://cluster.local/ns/foo/sa/web", id, evidence.Leaf{Issuer: "aa", NotAfter: time.Now().Add(time.Hour)})
 	record("the first note", func(n statusrecord.Record) bool { return n.Acknowledged > 0 })
 	rotate(t, a, document.PhaseDistribute, document.ReasonRequested)
 	version := a.authority.Document().Version

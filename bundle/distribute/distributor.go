@@ -69,11 +69,8 @@ type Config struct {
 	ActorOf        access.ActorFunc
 	// Naming returns the identities that may serve a service, for the agents of a cluster; nil disables it.
 	Naming func(cluster, service string) ([]string, trust.NamingStanding)
-	// Mesh holds the encoded destinations; nil disables them.
-	Mesh        *notify.Table[[]byte]
-	ClusterMesh func(cluster string, machine bool) *notify.Table[[]byte] // optional
-	// Policies subscribes agents to a workload's policies; the zero value disables it.
-	Policies hub.PolicySource
+	// Extensions supply further resources for agents.
+	Extensions []hub.Extension
 	// Siblings are the other CAs under the same roots. Their last good CRLs are kept in SiblingsDir.
 	Siblings    []siblings.Config
 	SiblingsDir string
@@ -143,7 +140,7 @@ func Open(c Config) *Distributor {
 	d.bundles = csr.NewBundles(d.source)
 	d.ledger = evidence.New(d.consumers())
 	d.hub = hub.New(hub.Config{
-		History: d, Policies: c.Policies, Naming: c.Naming, Mesh: c.Mesh, ClusterMesh: c.ClusterMesh,
+		History: d, Naming: c.Naming, Extensions: c.Extensions,
 		Logger: c.Logger, Ledger: d.ledger, Metrics: c.Metrics,
 	})
 	d.manager = revocation.New(revocation.Config{
@@ -151,7 +148,7 @@ func Open(c Config) *Distributor {
 		Metrics: c.Metrics, Publish: d.publish,
 		Acknowledge: d.acknowledge, RenewalAge: c.RenewalAge,
 	})
-	c.Authority.Announce(d.announce)
+	c.Authority.Activator.Announce(d.announce)
 	return d
 }
 
@@ -314,7 +311,7 @@ func (d *Distributor) send(signed *chanceryv1.SignedBundle) {
 	d.sent.portion = d.hurriedPortion()
 	m.Reissue = d.reissue(l.Leave)
 	if m.Reissue != nil {
-		d.hub.SetReissueRate(d.reissueLimit())
+		d.hub.Reissuer.SetRate(d.reissueLimit())
 	}
 	if err := d.hub.Publish(m); err != nil { // a bug
 		d.config.Logger.Error("cannot send roots and CRLs to agents", "reason", err.Error())

@@ -13,7 +13,7 @@ import (
 )
 
 // expectRoots checks under which root each server signs for the namespaces canary and shop, and for the servers.
-func (w *world) expectRoots(canary, shop, servers string) {
+func (w *replicaSet) expectRoots(canary, shop, servers string) {
 	w.t.Helper()
 	for _, s := range w.all {
 		s.k.Refresh(w.t.Context())
@@ -21,25 +21,25 @@ func (w *world) expectRoots(canary, shop, servers string) {
 			must(trust.WorkloadID(td, "canary", "a")): canary, must(trust.WorkloadID(td, "shop", "a")): shop,
 			trust.SystemID(td, "server"): servers,
 		} {
-			i, as, err := s.k.IssuerFor(id)
+			i, as, err := s.k.Signing.IssuerFor(id)
 			if err != nil || as != id || time.Now().After(i.NotAfter()) {
 				w.t.Fatalf("%s, %s: %v", s.name, id, err)
 			}
-			if got := w.state().Get(document.KindIssuer, i.SKI()).RootID(); got != want {
+			if got := w.state().Authorities.Get(document.KindIssuer, i.SKI()).RootID(); got != want {
 				w.t.Errorf("%s signs %s under root %s, want %s", s.name, id, got, want)
 			}
 		}
 	}
 }
 
-func startPartial(t *testing.T) (w *world, old, next string) {
-	w = newWorld(t, "a b", nil)
+func startPartial(t *testing.T) (w *replicaSet, old, next string) {
+	w = newReplicaSet(t, "a b", nil)
 	q := planner.Request{Kind: document.KindRoot, Reason: document.ReasonRequested, Partial: &document.Portion{Namespaces: []string{"canary"}}}
 	w.acknowledge("a", "b")
-	if p, err := w.all["b"].m.Plan(q); err != nil || p.Phases[2].Phase != document.PhaseIssue {
+	if p, err := w.all["b"].m.Planner.Plan(q); err != nil || p.Phases[2].Phase != document.PhaseIssue {
 		t.Fatalf("%v: %+v", err, p)
 	}
-	if err := w.all["b"].m.Start(t.Context(), "uid 0", q); err != nil {
+	if err := w.all["b"].m.Starter.Start(t.Context(), "uid 0", q); err != nil {
 		t.Fatal(err)
 	}
 	w.runUntil("a", document.PhaseIssue)
@@ -62,11 +62,11 @@ func TestPartialRotationOutlastsItsIssuersAndRestarts(t *testing.T) {
 		}
 		b := w.start("b", w.store)
 		w.expectRoots(next, old, old)
-		if err := b.m.Change(t.Context(), "uid 0", Change{What: "issue", Share: new(99), Namespaces: []string{"shop"}}); err != nil {
+		if err := b.m.Commands.Change(t.Context(), "uid 0", Change{What: "issue", Share: new(99), Namespaces: []string{"shop"}}); err != nil {
 			t.Fatal(err)
 		}
 		w.expectRoots(next, next, old)
-		if err := b.m.Change(t.Context(), "uid 0", Change{What: "issue", Share: new(phases.All)}); err != nil {
+		if err := b.m.Commands.Change(t.Context(), "uid 0", Change{What: "issue", Share: new(phases.All)}); err != nil {
 			t.Fatal(err)
 		}
 		w.runUntil("a", "")
@@ -80,7 +80,7 @@ func TestPartialRotationOutlastsItsIssuersAndRestarts(t *testing.T) {
 func TestPartialRotationIsRolledBack(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		w, old, next := startPartial(t)
-		change := func(what string) error { return w.all["a"].m.Change(t.Context(), "uid 0", Change{What: what}) }
+		change := func(what string) error { return w.all["a"].m.Commands.Change(t.Context(), "uid 0", Change{What: what}) }
 		if err := change("abort"); err == nil {
 			t.Error("a successor that has signed was dropped")
 		}
@@ -88,12 +88,12 @@ func TestPartialRotationIsRolledBack(t *testing.T) {
 			t.Fatal(err)
 		}
 		w.expectRoots(old, old, old)
-		if err := change("rollback"); !strings.Contains(fmt.Sprint(err), "would move all") || w.state().Get(document.KindRoot, next) == nil {
+		if err := change("rollback"); !strings.Contains(fmt.Sprint(err), "would move all") || w.state().Authorities.Get(document.KindRoot, next) == nil {
 			t.Errorf("a second rollback: %v; authorities %+v", err, w.state().Authorities)
 		}
 		w.runUntil("a", "")
 		w.checkKeyStore()
-		if s := w.state(); s.Get(document.KindRoot, next) != nil || s.Past[0].Outcome != document.OutcomeRolledBack {
+		if s := w.state(); s.Authorities.Get(document.KindRoot, next) != nil || s.Past[0].Outcome != document.OutcomeRolledBack {
 			t.Errorf("%+v", s.Past)
 		}
 	})
@@ -103,17 +103,17 @@ func TestCompromisePreemptsAPartialRotation(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		w, old, next := startPartial(t)
 		q := planner.Request{Kind: document.KindRoot, Reason: document.ReasonCompromised, Partial: &document.Portion{Share: 5}}
-		if err := w.all["a"].m.Start(t.Context(), "uid 0", q); err == nil {
+		if err := w.all["a"].m.Starter.Start(t.Context(), "uid 0", q); err == nil {
 			t.Fatal("a compromised root keeps a share")
 		}
 		q.Partial = nil
-		if err := w.all["a"].m.Start(t.Context(), "uid 0", q); err != nil {
+		if err := w.all["a"].m.Starter.Start(t.Context(), "uid 0", q); err != nil {
 			t.Fatal(err)
 		}
 		w.runUntil("a", "")
 		last := w.state().Past[0].ToRoot
 		w.expectRoots(last, last, last)
-		if s := w.state(); s.Get(document.KindRoot, old) != nil || s.Get(document.KindRoot, next) != nil {
+		if s := w.state(); s.Authorities.Get(document.KindRoot, old) != nil || s.Authorities.Get(document.KindRoot, next) != nil {
 			t.Errorf("%+v", s.Authorities)
 		}
 	})

@@ -24,15 +24,15 @@ func checkProtocol(u *chanceryv1.SyncUpdate) error {
 // handleUpdate applies an update. One with version 0 has only subscribed resources.
 func (w *syncStream) handleUpdate(u *chanceryv1.SyncUpdate) {
 	for _, r := range w.types {
-		r.receive(u)
+		r.Receive(u)
 	}
 	w.handler.Journaled(u.GetJournaled())
 	if u.GetVersion() == 0 {
 		return
 	}
 	w.active.RequestReissue(u.GetReissue())
-	w.seeCheckpoints(u.GetCheckpoints(), w.known)
-	w.seeMark(u.GetDocumentMark())
+	w.witness.seeCheckpoints(u.GetCheckpoints(), w.known)
+	w.witness.seeMark(u.GetDocumentMark())
 	w.applyTrust(u)
 	w.applyFederation(u.GetFederation())
 }
@@ -79,7 +79,7 @@ func (w *syncStream) requestReissue() {
 func (w *syncStream) retry() {
 	w.requestReissue() // a new SVID may again be from an old issuer
 	for _, r := range w.types {
-		r.recheck()
+		r.Recheck()
 	}
 	if w.unapplied != nil {
 		w.applyTrust(w.unapplied)
@@ -94,14 +94,16 @@ func (w *syncStream) applyTrust(u *chanceryv1.SyncUpdate) {
 	w.requestReissue()
 	metrics := w.config.Metrics
 	logger := w.config.Logger
-	bundle, err := w.readUpdate(u, time.Now())
+	bundle, err := w.bundles.verifyUpdate(u, time.Now())
 	_, behind := errors.AsType[*trust.Older](err)
 	if pool, isPool := w.handler.(PoolHandler); isPool && !behind {
 		pool.SetTrustError(err)
 	}
 	if err == nil {
 		err = w.handler.Apply(bundle)
-		w.config.Closures.Take(u, bundle, err == nil)
+		if tracker := w.config.Closures; tracker != nil {
+			tracker.Take(u, bundle, err == nil)
+		}
 	}
 	older, isOlder := errors.AsType[*trust.Older](err)
 	w.older = isOlder
@@ -127,9 +129,7 @@ func (w *syncStream) applyTrust(u *chanceryv1.SyncUpdate) {
 		w.loggedReason = err.Error()
 		return
 	}
-	w.mu.Lock()
-	w.last = bundle
-	w.mu.Unlock()
+	w.bundles.set(bundle)
 	w.handler.Applied(u)
 	w.unapplied = nil
 	w.loggedReason = ""
@@ -156,12 +156,4 @@ func (w *syncStream) mayCatchUp() bool {
 func (w *syncStream) overtaken() bool {
 	newest := w.config.PinnedTrust.Bundle()
 	return w.newest != 0 && newest != nil && newest.Generation() > w.newest
-}
-
-// readUpdate verifies an update, by itself and against the last one.
-func (c *Client) readUpdate(u *chanceryv1.SyncUpdate, now time.Time) (*trust.Bundle, error) {
-	c.mu.Lock()
-	last := c.last
-	c.mu.Unlock()
-	return c.config.PinnedTrust.Update(u, last, now)
 }

@@ -92,7 +92,7 @@ func (s *Service) InspectWorkload(
 	resp.Issued = s.issuedTo(ctx, w, clients)
 	s.describeIdentity(w, resp)
 	s.describePrograms(w, resp)
-	resp.Refusals = append(s.config.Agents.RefusalsOf(w.isServedBy), s.config.Refusals.list(w.concerns)...)
+	resp.Refusals = append(s.config.Agents.Refusals.Matching(w.isServedBy), s.config.Refusals.list(w.concerns)...)
 	resp.Refusals = resp.Refusals[:min(len(resp.Refusals), maxWorkloadRefusals)]
 	if s.config.Notices != nil {
 		if notices := s.config.Notices(w.cluster, w.namespace, w.name); len(notices) > 0 {
@@ -197,7 +197,7 @@ func (s *Service) describeIdentity(w *subject, resp *adminv1.InspectWorkloadResp
 		return
 	}
 	id := w.id
-	if pair, err := s.config.Authority.Issuers(); err == nil { // otherwise the replica is not ready, and says so
+	if pair, err := s.config.Authority.Signing.Issuers(); err == nil { // otherwise the replica is not ready, and says so
 		if _, id, err = pair.For(id); err != nil {
 			resp.IdentityError = err.Error()
 		}
@@ -212,7 +212,7 @@ func (s *Service) describeIdentity(w *subject, resp *adminv1.InspectWorkloadResp
 // clientsOf returns the pod's direct clients, and the ztunnel of its node if that serves the pod and holds its
 // identity. It may hold the identity for another pod.
 func (s *Service) clientsOf(w *subject) []evidence.Holding {
-	return slices.DeleteFunc(s.config.Agents.Ledger().Holdings(time.Now()), func(h evidence.Holding) bool {
+	return slices.DeleteFunc(s.config.Agents.Ledger().Inventory.Holdings(time.Now()), func(h evidence.Holding) bool {
 		c := h.Client
 		switch {
 		case c.Cluster != w.cluster:

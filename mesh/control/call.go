@@ -20,10 +20,10 @@ import (
 	"github.com/chancery-project/chancery/mesh"
 	"github.com/chancery-project/chancery/mesh/ads"
 	"github.com/chancery-project/chancery/mesh/callpath"
+	"github.com/chancery-project/chancery/mesh/meshsync"
 	"github.com/chancery-project/chancery/mesh/registry"
 	"github.com/chancery-project/chancery/mesh/wds/route"
 	"github.com/chancery-project/chancery/policy"
-	"github.com/chancery-project/chancery/sync/hub"
 )
 
 // Limits of DescribeCall. A policy set can have 3 MiB.
@@ -44,7 +44,7 @@ type callDescriber struct {
 	ztunnels   *Ztunnels // nil without mesh.ztunnel
 
 	// See Controller.Traffic.
-	subscribe func(policy.Workload) hub.PolicySubscription
+	subscribe func(policy.Workload) meshsync.PolicySubscription
 	notices   func(cluster, namespace, pod string) []enforcement.Notice
 }
 

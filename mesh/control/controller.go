@@ -17,12 +17,12 @@ import (
 	"github.com/chancery-project/chancery/kube/podwatch"
 	"github.com/chancery-project/chancery/kube/webhook"
 	"github.com/chancery-project/chancery/mesh/global"
+	"github.com/chancery-project/chancery/mesh/meshsync"
 	"github.com/chancery-project/chancery/mesh/policyserver"
 	"github.com/chancery-project/chancery/mesh/registry"
 	"github.com/chancery-project/chancery/mesh/wds"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/percluster"
-	"github.com/chancery-project/chancery/sync/hub"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -167,7 +167,7 @@ func (c *Controller) Injection() *webhook.Server { return c.injection }
 // would, and notices returns the policies that a pod's proxy does not enforce as written. Both are nil if policies are
 // not configured.
 func (c *Controller) Traffic(
-	subscribe func(policy.Workload) hub.PolicySubscription,
+	subscribe func(policy.Workload) meshsync.PolicySubscription,
 	notices func(cluster, namespace, pod string) []enforcement.Notice,
 ) adminv1.TrafficServer {
 	ps := c.Publishers

@@ -12,8 +12,8 @@ import (
 	"github.com/chancery-project/chancery/internal/notify"
 	"github.com/chancery-project/chancery/internal/quota"
 	"github.com/chancery-project/chancery/mesh"
+	"github.com/chancery-project/chancery/mesh/meshsync"
 	"github.com/chancery-project/chancery/mesh/registry"
-	"github.com/chancery-project/chancery/sync/hub"
 )
 
 // maxSelections limits the work for a namespace's WorkloadEntries. Each host of a selecting object counts once for each
@@ -223,7 +223,7 @@ func (x *entryIndex) instancesOf(r *registry.Registry, name registry.Name) (all 
 // ofMachine returns the labels of a machine's workload, from the WorkloadEntries with its namespace and service
 // account. If there is none, or if they are invalid or disagree, the result has a Problem instead. It is nil until the
 // sources have synced. The channel is closed when the result may have changed.
-func (x *entryIndex) ofMachine(machine, namespace, account string) (*hub.MachineEntry, <-chan struct{}) {
+func (x *entryIndex) ofMachine(machine, namespace, account string) (*meshsync.MachineEntry, <-chan struct{}) {
 	changed := x.changed.Next()
 	x.mu.RLock()
 	defer x.mu.RUnlock()
@@ -232,7 +232,7 @@ func (x *entryIndex) ofMachine(machine, namespace, account string) (*hub.Machine
 	}
 	all := cmp.Or(x.spaces[namespace], new(entrySpace)).machines[[2]string{machine, account}]
 	if len(all) == 0 {
-		return &hub.MachineEntry{Problem: fmt.Sprintf("namespace %s has no WorkloadEntry for machine %s; "+
+		return &meshsync.MachineEntry{Problem: fmt.Sprintf("namespace %s has no WorkloadEntry for machine %s; "+
 			"create one with serviceAccount %s, and the name %[2]s or the label %[4]s=%[2]s",
 			namespace, machine, account, mesh.MachineLabel)}, changed
 	}
@@ -242,14 +242,14 @@ func (x *entryIndex) ofMachine(machine, namespace, account string) (*hub.Machine
 		switch e := o.Value.(*registry.Entry); {
 		case e.Unreadable:
 			problem := fmt.Sprintf("WorkloadEntry %s is invalid; see `chancery mesh status`", o.Name)
-			return &hub.MachineEntry{Problem: problem}, changed
+			return &meshsync.MachineEntry{Problem: problem}, changed
 		case !maps.Equal(e.Labels, labels):
 			problem := fmt.Sprintf("WorkloadEntries %s and %s describe the same workload with different labels; "+
 				"make them equal, or delete one", all[0].Name, o.Name)
-			return &hub.MachineEntry{Problem: problem}, changed
+			return &meshsync.MachineEntry{Problem: problem}, changed
 		}
 	}
-	entry := &hub.MachineEntry{Labels: labels}
+	entry := &meshsync.MachineEntry{Labels: labels}
 	// The oldest decides, so that no cluster takes a machine from another by repeating its entry.
 	if all[0].Cluster != registry.Files {
 		entry.Cluster = all[0].Cluster

@@ -9,8 +9,8 @@ import (
 	"github.com/chancery-project/chancery/csr/clusters"
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/notify"
+	"github.com/chancery-project/chancery/mesh/meshsync"
 	"github.com/chancery-project/chancery/mesh/registry"
-	"github.com/chancery-project/chancery/sync/hub"
 )
 
 // startup is what decides how long a starting replica waits for clusters that have not synced.
@@ -46,7 +46,7 @@ func newPublishers(s *Settings, env Env, r *registry.Registry) *Publishers {
 	}
 	ps.meshWide = open("", r)
 	for _, one := range watched {
-		ps.perCluster = append(ps.perCluster, open(one.Name, r.View(one.Name)))
+		ps.perCluster = append(ps.perCluster, open(one.Name, r.SeenFrom(one.Name)))
 	}
 	return ps
 }
@@ -94,17 +94,17 @@ func (ps *Publishers) ClusterResources() func(cluster string, machine bool) *not
 }
 
 // MachineEntries returns where the workloads of machines get their labels.
-func (ps *Publishers) MachineEntries() hub.MachineEntries {
+func (ps *Publishers) MachineEntries() meshsync.MachineEntries {
 	if len(ps.perCluster) == 0 {
 		return ps.meshWide.entries.ofMachine
 	}
 	return ps.entryInAnyCluster
 }
 
-// entryInAnyCluster looks up a machine's WorkloadEntry, as hub.MachineEntries does. The mesh-wide index answers once
+// entryInAnyCluster looks up a machine's WorkloadEntry, as meshsync.MachineEntries does. The mesh-wide index answers once
 // all clusters have synced. If some have not when the wait is over, an entry in any synced cluster is used. A missing
 // entry then yields nil, for unknown, because it may be in another cluster.
-func (ps *Publishers) entryInAnyCluster(machine, namespace, account string) (*hub.MachineEntry, <-chan struct{}) {
+func (ps *Publishers) entryInAnyCluster(machine, namespace, account string) (*meshsync.MachineEntry, <-chan struct{}) {
 	entry, changed := ps.meshWide.entries.ofMachine(machine, namespace, account)
 	if entry != nil || ps.startup.waiting() {
 		return entry, changed

@@ -11,11 +11,11 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/mesh/meshsync"
 	"github.com/chancery-project/chancery/mesh/registry"
 	"github.com/chancery-project/chancery/mesh/wds"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/rotate/phases"
-	"github.com/chancery-project/chancery/sync/hub"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -34,7 +34,7 @@ type Ztunnels struct {
 // ZtunnelEnv holds the parts of a server that ztunnels are served from.
 type ZtunnelEnv struct {
 	Service  *csr.Service
-	Policies hub.PolicySource
+	Policies meshsync.PolicySource
 	// Linkerd is set if policies depend on the details of each pod.
 	Linkerd bool
 }

@@ -16,7 +16,7 @@ type Saved struct {
 }
 
 // JSONSize estimates the size of the export's JSON.
-func (s Saved) JSONSize() int { return 64 + 48*Cost(s.Export) }
+func (s Saved) JSONSize() int { return 64 + 48*Cost(&s.Export) }
 
 // File returns the file that keeps the exports across restarts.
 func File(path string, logger *slog.Logger) *lastgood.File[Saved] {

@@ -18,12 +18,12 @@ import (
 	"github.com/chancery-project/chancery/kube/events"
 	"github.com/chancery-project/chancery/kube/podwatch"
 	"github.com/chancery-project/chancery/kube/webhook"
+	"github.com/chancery-project/chancery/mesh/meshsync"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/attach"
 	"github.com/chancery-project/chancery/policy/linkerd"
 	"github.com/chancery-project/chancery/policy/parse"
 	"github.com/chancery-project/chancery/policy/percluster"
-	"github.com/chancery-project/chancery/sync/hub"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -246,10 +246,10 @@ func (c *Controller) Run(ctx context.Context) error {
 }
 
 // Subscribe returns the source from which agents get a workload's policies.
-func (c *Controller) Subscribe() hub.PolicySource {
+func (c *Controller) Subscribe() meshsync.PolicySource {
 	pods := c.sources.pods
-	follow := func(w policy.Workload) hub.PolicySubscription { return pods.subscribe(c.attachers, w) }
-	return hub.PolicySource{Subscribe: c.settings.checkingWaypoints(c.env.Logger, follow), At: c.revisions.At}
+	follow := func(w policy.Workload) meshsync.PolicySubscription { return pods.subscribe(c.attachers, w) }
+	return meshsync.PolicySource{Subscribe: c.settings.checkingWaypoints(c.env.Logger, follow), At: c.revisions.At}
 }
 
 // Attachers returns the policies of each cluster.

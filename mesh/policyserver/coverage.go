@@ -10,9 +10,9 @@ import (
 	"github.com/chancery-project/chancery/health/enforcement"
 	"github.com/chancery-project/chancery/kube/dataplane"
 	"github.com/chancery-project/chancery/kube/podwatch"
+	"github.com/chancery-project/chancery/mesh/meshsync"
 	"github.com/chancery-project/chancery/mesh/registry"
 	"github.com/chancery-project/chancery/policy"
-	"github.com/chancery-project/chancery/sync/hub"
 )
 
 // Coverage finds the enforcer of each policy on each workload that it selects. The enforcer is the kind of proxy that
@@ -79,7 +79,7 @@ func (c *Coverage) survey() *survey {
 	if n, _ := s.intake.Counted(); n == 0 && !c.hasLinkerd && !c.ignored.any() {
 		return s
 	}
-	unwatched := map[podName]hub.PolicyReport{}
+	unwatched := map[podName]meshsync.PolicyReport{}
 	for _, r := range c.reports.all() {
 		if r.Consumers > 0 && r.Set != nil {
 			name := podName{r.Workload.Cluster, r.Workload.Namespace, r.Workload.Name}

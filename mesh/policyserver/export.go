@@ -12,10 +12,10 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
-	"github.com/chancery-project/chancery/admin/paging"
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/health/enforcement"
 	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/mesh/workloadlist"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/lint"
 	"github.com/chancery-project/chancery/policy/parse"
@@ -59,9 +59,9 @@ func (a *Admin) ExportPolicies(
 	if q := req.GetQuery(); q == nil {
 		pods = slices.Collect(withPods(slices.Values(a.attachers.Workloads())))
 	} else if q.WantCoverage {
-		resp.Summary = paging.CoverWorkloads(withPods(a.attachers.AllWorkloads()), resp.Objects, a.attachers.Preview, noticesOf)
+		resp.Summary = workloadlist.CoverWorkloads(withPods(a.attachers.AllWorkloads()), resp.Objects, a.attachers.Preview, noticesOf)
 	} else {
-		pods, resp.Summary, err = paging.SelectWorkloads(q, withPods(a.attachers.AllWorkloads()), resp.Objects)
+		pods, resp.Summary, err = workloadlist.SelectWorkloads(q, withPods(a.attachers.AllWorkloads()), resp.Objects)
 		if err != nil {
 			return nil, status.Error(codes.InvalidArgument, err.Error())
 		}

@@ -111,7 +111,7 @@ func (h *Health) Needed(name string) error {
 	complete := h.intake.completeSources()
 	hasPolicies := slices.ContainsFunc(h.clusters, func(c cluster) bool { return c.name == name })
 	policiesRead := !hasPolicies || slices.Contains(complete, sourceOf(name))
-	namespacesRead := h.env.Linkerslices.Contains(complete, namespacesOf(name))
+	namespacesRead := !h.hasLinkerd || slices.Contains(complete, namespacesOf(name))
 	if policiesRead && namespacesRead {
 		return nil
 	}

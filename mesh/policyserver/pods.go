@@ -6,9 +6,9 @@ import (
 
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/mesh/linkerd/pods"
+	"github.com/chancery-project/chancery/mesh/meshsync"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/percluster"
-	"github.com/chancery-project/chancery/sync/hub"
 )
 
 // podSource knows the pods that policies may select.
@@ -77,7 +77,7 @@ func (s *podSource) details(cluster, namespace, name string) (_ *policy.Pod, wat
 }
 
 // subscribe subscribes to the policies of an agent's workload, with the details of its pod if those are watched.
-func (s *podSource) subscribe(attachers *percluster.Attachers, w policy.Workload) hub.PolicySubscription {
+func (s *podSource) subscribe(attachers *percluster.Attachers, w policy.Workload) meshsync.PolicySubscription {
 	if s.index == nil {
 		return attachers.Share(w)
 	}

@@ -14,18 +14,18 @@ import (
 
 // AgentReports supplies what agents report about their workloads' policies.
 type AgentReports struct {
-	all      func() []hub.PolicyReport
-	problems func() []hub.PolicyReport // only the reports of a problem
+	all      func() []meshsync.PolicyReport
+	problems func() []meshsync.PolicyReport // only the reports of a problem
 }
 
 func newAgentReports() *AgentReports {
-	none := func() []hub.PolicyReport { return nil }
+	none := func() []meshsync.PolicyReport { return nil }
 	return &AgentReports{all: none, problems: none}
 }
 
 // SetSources sets the sources of the reports: of all, and a cheaper one for health checks, which need only the reports
 // of a problem. Call it before Controller.Run.
-func (a *AgentReports) SetSources(all, problems func() []hub.PolicyReport) {
+func (a *AgentReports) SetSources(all, problems func() []meshsync.PolicyReport) {
 	a.all = all
 	a.problems = problems
 }

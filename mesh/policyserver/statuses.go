@@ -3,9 +3,9 @@ package policyserver
 import (
 	"slices"
 
+	"github.com/chancery-project/chancery/mesh/meshsync"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/percluster"
-	"github.com/chancery-project/chancery/sync/hub"
 )
 
 // objectStatuses computes the statuses of the objects, with the proxies that enforce them.
@@ -29,13 +29,13 @@ func (o *objectStatuses) keptIn(cluster string) []policy.Status {
 
 // rollouts returns a function that gives the Rollout of each object of a source. It counts only the agents of the
 // clusters that own the source, and caches its results.
-func (o *objectStatuses) rollouts(reports []hub.PolicyReport) func(source string) map[policy.Ref]*Rollout {
+func (o *objectStatuses) rollouts(reports []meshsync.PolicyReport) func(source string) map[policy.Ref]*Rollout {
 	required := o.intake.required()
 	bySource := map[string]map[policy.Ref]*Rollout{}
 	return func(source string) map[policy.Ref]*Rollout {
 		source = intakeSource(source)
 		if bySource[source] == nil {
-			bySource[source] = rolloutOf(slices.DeleteFunc(slices.Clone(reports), func(r hub.PolicyReport) bool {
+			bySource[source] = rolloutOf(slices.DeleteFunc(slices.Clone(reports), func(r meshsync.PolicyReport) bool {
 				return !o.attachers.Owns(r.Workload.Cluster, source)
 			}), required)
 		}

@@ -10,8 +10,8 @@ import (
 
 	"golang.org/x/time/rate"
 
+	"github.com/chancery-project/chancery/mesh/meshsync"
 	"github.com/chancery-project/chancery/policy"
-	"github.com/chancery-project/chancery/sync/hub"
 	"github.com/chancery-project/chancery/trust/naming"
 )
 
@@ -61,10 +61,10 @@ func (p *Settings) unlistedNamespace(w *policy.Workload) string {
 // checkingWaypoints keeps follow from giving a workload the policies of another namespace on its agent's claim alone.
 // Such a workload gets a set that denies everything: if it got none, it would keep enforcing a cached one.
 func (p *Settings) checkingWaypoints(
-	logger *slog.Logger, follow func(policy.Workload) hub.PolicySubscription,
-) func(policy.Workload) hub.PolicySubscription {
+	logger *slog.Logger, follow func(policy.Workload) meshsync.PolicySubscription,
+) func(policy.Workload) meshsync.PolicySubscription {
 	warnings := &rate.Sometimes{Interval: time.Minute}
-	return func(w policy.Workload) hub.PolicySubscription {
+	return func(w policy.Workload) meshsync.PolicySubscription {
 		namespace := p.unlistedNamespace(&w)
 		if namespace == "" {
 			return follow(w)
@@ -84,7 +84,7 @@ func (p *Settings) checkingWaypoints(
 
 // closedSubscription replaces the authorization of each set with a denial.
 type closedSubscription struct {
-	hub.PolicySubscription
+	meshsync.PolicySubscription
 	claimed *policy.Gateway // an agent accepts only a set for the workload that it described
 
 	mu         sync.Mutex  // guards the rest

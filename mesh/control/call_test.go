@@ -129,7 +129,7 @@ func (m *fileMesh) diagnoseCall(from, to string) meshwhy.CallReport {
 		m.Fatal(err)
 	}
 	follow := func(w policy.Workload) meshsync.PolicySubscription { return m.policies.Subscribe(w) }
-	resp, err := Traffic{Controller: m.Controller, Subscribe: follow}.DescribeCall(m.Context(), q)
+	resp, err := m.Traffic(follow, nil).DescribeCall(m.Context(), q)
 	if err != nil {
 		return meshwhy.CallReport{Summary: err.Error()}
 	}

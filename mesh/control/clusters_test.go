@@ -33,8 +33,8 @@ func TestRegistryFollowsAnAPIServer(t *testing.T) {
 	expect := func(cluster, want string) {
 		t.Helper()
 		process.Eventually(t, process.Timeout, want, func() error {
-			if got := describe(c, mesh.Client{Cluster: cluster}); got != want {
-				return fmt.Errorf("got %q (%v)", got, c.failures(0))
+			if got := describe(c.Publishers.meshWide.table, mesh.Client{Cluster: cluster}); got != want {
+				return fmt.Errorf("got %q (%v)", got, c.failures.list(0))
 			}
 			return nil
 		})
@@ -65,7 +65,7 @@ func TestRegistryFollowsAnAPIServer(t *testing.T) {
 		t.Fatal(err)
 	}
 	expect("east", "nothing")
-	if failure := c.failures(0); len(failure) > 0 {
+	if failure := c.failures.list(0); len(failure) > 0 {
 		t.Errorf("sources fail: %v", failure)
 	}
 }

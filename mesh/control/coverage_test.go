@@ -43,16 +43,16 @@ func TestOutboundRestrictionsNameTheProxiesThatIgnoreThem(t *testing.T) {
 			{ambient + rule("."), true, false, false},
 		} {
 			m.write(cartService + external + x.objects)
-			status, err := m.GetMeshStatus(t.Context(), new(chanceryv1.GetMeshStatusRequest))
+			status, err := m.Status.GetMeshStatus(t.Context(), new(chanceryv1.GetMeshStatusRequest))
 			if err != nil {
 				t.Fatal(err)
 			}
 			var services kuma.Status
-			resp, err := m.GetExternalServices(t.Context(), new(chanceryv1.GetExternalServicesRequest))
+			resp, err := m.Status.GetExternalServices(t.Context(), new(chanceryv1.GetExternalServicesRequest))
 			if err != nil || json.Unmarshal(resp.GetStatus(), &services) != nil || services.Enforced == x.gaps {
 				t.Errorf("the external services are %s: %v", resp.GetStatus(), err)
 			}
-			unenforced, plaintext := m.Gaps()
+			unenforced, plaintext := m.Coverage.Gaps()
 			findings := fmt.Sprint(unenforced, plaintext)
 			warnings := fmt.Sprint(status.Warnings)
 			for _, c := range []struct {
@@ -89,7 +89,7 @@ func TestEnforcedPermissionsWithPassthroughAreAFinding(t *testing.T) {
 				m.Controller, m.policies = startMesh(t, c)
 				m.setPolicies("")
 				on := passthrough == nil || *passthrough
-				unenforced, _ := m.Gaps()
+				unenforced, _ := m.Coverage.Gaps()
 				if slices.Contains(unenforced, kuma.PassthroughGap) != (mode == kuma.Enforce && on) {
 					t.Errorf("mode %s with passthrough %t: %q", mode, on, unenforced)
 				}

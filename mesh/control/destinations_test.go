@@ -96,7 +96,7 @@ func startMeshIn(
 	edit(&env)
 	c, err := settings.Open(env)
 	must(err)
-	names.OnChange(c.NamingChanged)
+	names.OnChange(c.Publishers.NamingChanged)
 	done := make(chan error, 2)
 	go func() { done <- names.Run(t.Context()) }()
 	go func() { done <- c.Run(t.Context()) }()
@@ -120,6 +120,9 @@ func startFileMesh(t *testing.T) *fileMesh {
 	return m
 }
 
+// table returns the mesh-wide table.
+func (m *fileMesh) table() *table { return m.Publishers.meshWide.table }
+
 func (m *fileMesh) write(content string) {
 	if err := os.WriteFile(m.file, []byte(content), 0o600); err != nil {
 		m.Fatal(err)
@@ -138,8 +141,8 @@ func (m *fileMesh) setPolicies(manifest string) {
 }
 
 // describe returns shop/cart as a client sees it.
-func describe(c *Controller, client mesh.Client) string {
-	r, ok := c.table.Get("shop/cart")
+func describe(t *table, client mesh.Client) string {
+	r, ok := t.Get("shop/cart")
 	if !ok {
 		return "nothing"
 	}
@@ -157,7 +160,7 @@ func describe(c *Controller, client mesh.Client) string {
 
 func (m *fileMesh) expect(namespace, want string) {
 	m.Helper()
-	if got := describe(m.Controller, mesh.Client{Namespace: namespace}); !strings.HasPrefix(got, want) {
+	if got := describe(m.table(), mesh.Client{Namespace: namespace}); !strings.HasPrefix(got, want) {
 		m.Errorf("a client in %s sees %q; want %q", namespace, got, want)
 	}
 }
@@ -168,7 +171,7 @@ func TestAutomaticMTLS(t *testing.T) {
 		m.expect("web", "nothing") // a DISABLE policy may be unread
 		m.setPolicies("")
 		m.expect("web", "80/http 10.1.0.1:8080 10.1.0.2:8080,mtls,unready")
-		r, _ := m.table.Get("shop/cart")
+		r, _ := m.table().Get("shop/cart")
 		if got := fmt.Sprint(r.Destination.Identities, r.Destination.Addresses); got !=
 			"[spiffe://cluster.local/ns/shop/sa/cart spiffe://cluster.local/ns/shop/sa/default] map[:[10.96.0.7]]" {
 			t.Errorf("identities and addresses are %s", got)
@@ -177,7 +180,7 @@ func TestAutomaticMTLS(t *testing.T) {
  spec: {selector: {matchLabels: {app: cart}}, portLevelMtls: {8080: {mode: DISABLE}}}}`)
 		m.expect("web", "80/http 10.1.0.1:8080 10.1.0.2:8080,unready")
 		m.write(cartService) // an endpoint whose pod is unknown must not get plaintext
-		if got := describe(m.Controller, mesh.Client{}); got != "80/http 10.1.0.1:8080" {
+		if got := describe(m.table(), mesh.Client{}); got != "80/http 10.1.0.1:8080" {
 			t.Errorf("without the pod: %s", got)
 		}
 		m.write("")
@@ -228,10 +231,10 @@ func TestInvalidObjectsKeepTheLastGoodVersion(t *testing.T) {
 		} {
 			m.write(content)
 			m.expect("web", "80/httpISTIO_MUTUAL 10.1.0.1:8080")
-			s, err := m.GetMeshStatus(t.Context(), nil)
+			s, err := m.Status.GetMeshStatus(t.Context(), nil)
 			if got := fmt.Sprint(s.GetSourceErrors()); len(s.GetInvalid()) == 1 && s.GetInvalid()[0].GetLastGood() {
 				got = fmt.Sprint(s.GetInvalid()[0].GetErrors())
-				if !strings.Contains(got, want) || new(health.State).Add(m.Problems()...).Kubernetes.Mesh == "" {
+				if !strings.Contains(got, want) || new(health.State).Add(m.Status.Problems()...).Kubernetes.Mesh == "" {
 					t.Errorf("errors are %s; want %s", got, want)
 				}
 			} else if err != nil || !strings.Contains(got, want) {
@@ -239,7 +242,7 @@ func TestInvalidObjectsKeepTheLastGoodVersion(t *testing.T) {
 			}
 			m.write(rule("mode: ISTIO_MUTUAL"))
 		}
-		if why := new(health.State).Add(m.Problems()...).Kubernetes.Mesh; why != "" {
+		if why := new(health.State).Add(m.Status.Problems()...).Kubernetes.Mesh; why != "" {
 			t.Errorf("after the fix: %s", why)
 		}
 		m.write(rule("mode: STRICT"))

@@ -59,7 +59,7 @@ func TestStatusJudgesObjectsByTheirEffect(t *testing.T) {
 			for _, c := range cases {
 				m.write(callers + c.objects)
 				want := map[bool]string{false: c.closed, true: c.open}[passthrough]
-				got := strings.Join(collect.Map(m.Problems(), func(f health.Finding) string { return f.Cause }), "; ")
+				got := strings.Join(collect.Map(m.Status.Problems(), func(f health.Finding) string { return f.Cause }), "; ")
 				if !strings.Contains(got, want) || (want == "" && got != "") {
 					t.Errorf("with passthrough %t, %sgives %q; want %q", passthrough, c.objects, got, want)
 				}

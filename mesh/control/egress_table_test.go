@@ -89,11 +89,11 @@ func TestWhoOpensWhatOthersClose(t *testing.T) {
 				m.write(callers + closer.objects + row.opener)
 
 				got := m.reaching()
-				reported := m.ineffective()
+				reported := m.Findings.ineffective()
 				if len(reported) > 0 {
 					got += "!"
 				}
-				if want := strings.Trim(strings.Fields(row.want)[i], "-"); got != want || len(m.faulty()) > 0 {
+				if want := strings.Trim(strings.Fields(row.want)[i], "-"); got != want || len(m.Findings.faulty()) > 0 {
 					t.Errorf("closed by %s, with %q listed, %sgives %q and %q; want %q", closer.name, row.listed,
 						row.opener, got, reported, want)
 				}
@@ -106,7 +106,7 @@ func TestWhoOpensWhatOthersClose(t *testing.T) {
 // reaching returns the letters of the clients that reach the entries' host, by the resources that their agents get.
 func (m *fileMesh) reaching() (letters string) {
 	var all []*mesh.Destination
-	m.table.eachDestination(func(d *mesh.Destination) { all = append(all, m.sent(d.Name).Destination) })
+	m.table().eachDestination(func(d *mesh.Destination) { all = append(all, m.sent(d.Name).Destination) })
 	for _, name := range []string{"w shop web", "d shop db", "b bank web"} {
 		words := strings.Fields(name)
 		client := mesh.Client{Namespace: words[1], Labels: map[string]string{"app": words[2]}}
@@ -114,7 +114,7 @@ func (m *fileMesh) reaching() (letters string) {
 		if sidecar := mesh.DecidingSidecar(slices.Values(all), client); sidecar != nil {
 			passes = sidecar.AllowAny
 		}
-		if why := m.outside.Load().whyNoPassthrough(client); passes != (why == "") {
+		if why := m.Publishers.meshWide.egress.plan.Load().whyNoPassthrough(client); passes != (why == "") {
 			m.Errorf("%s has passthrough: %t, but the server says %q", name, passes, why)
 		}
 		opens := func(d *mesh.Destination) bool { return d.DialedName() == "api.example.com" && d.ExistsFor(client) }
@@ -139,18 +139,18 @@ func (m *fileMesh) expectSameRemarks(config Config, closer, opener string, repor
 		}
 		return all
 	}
-	if got := harmful(m.closedBy(), closer+opener); !slices.Equal(got, reported) {
+	if got := harmful(m.Publishers.meshWide.closedBy(), closer+opener); !slices.Equal(got, reported) {
 		m.Errorf("%s%s: the check of files says %q, and the status %q", closer, opener, got, reported)
 	}
 	var in policyserver.CheckInput
-	m.AddCheckInput("", &in)
+	m.Findings.AddCheckInput("", &in)
 	if got := harmful(in.ClosedBy, opener); strings.Contains(opener, "ServiceEntry") && !slices.Equal(got, reported) {
 		m.Errorf("%s%s: the check of a file beside the server says %q, and the status %q", closer, opener, got, reported)
 	}
 	ofServer := collect.Map(in.Warnings, func(w policyserver.CheckWarning) string { return w.Message })
 	var ofWebhook []string
 	for _, o := range decode(opener) {
-		ofWebhook = collect.Map(m.Admit(o), func(p policy.Problem) string { return p.Message })
+		ofWebhook = collect.Map(m.Surroundings().Admit(o), func(p policy.Problem) string { return p.Message })
 	}
 	for who, said := range map[string][]string{"the check of the server": ofServer, "the webhook": ofWebhook} {
 		said = slices.DeleteFunc(said, func(s string) bool { // a remark on a missing exportTo
@@ -204,19 +204,19 @@ func TestARootSidecarBindsTheTenantsOfItsCluster(t *testing.T) {
 		put(cluster, registry.ServiceEntries, outsideYAML("shop", "e", apiHost))
 	}
 	settings := withDefaults(&Config{Clusters: []ClusterConfig{{Name: "east"}, {Name: "west"}}})
-	for view, want := range map[string]string{"east": "[]", "west": "[west]", "": "[west]"} {
-		c := &Controller{settings: settings, registry: r, cluster: view}
-		if view != "" {
-			c.registry = r.SeenFrom(view)
+	for seenFrom, want := range map[string]string{"east": "[]", "west": "[west]", "": "[west]"} {
+		objects := &clusterObjects{settings: settings, registry: r, allClusters: r, cluster: seenFrom}
+		if seenFrom != "" {
+			objects.registry = r.SeenFrom(seenFrom)
 		}
-		c.derived.rules.Store(c.indexRules(nil))
-		x := c.deriveOutside(c.registry.List, ClosedByMeshConfig, nil, map[string]*mesh.Resource{})
+		in := egressInput{list: objects.registry.List, rules: settings.indexRules(nil), closedBy: ClosedByMeshConfig}
+		x := planEgress(objects, in, update{})
 		open := collect.Filter([]string{"east", "west"}, func(cluster string) bool {
-			served := view == "" || view == cluster
+			served := seenFrom == "" || seenFrom == cluster
 			return served && x.reached(opening{scope{cluster, "shop"}, "api.example.com", 443}) != nil
 		})
 		if got := fmt.Sprint(open); got != want {
-			t.Errorf("in the view %q, the host is open in %s; want %s", view, got, want)
+			t.Errorf("seen from %q, the host is open in %s; want %s", seenFrom, got, want)
 		}
 	}
 }
@@ -234,10 +234,10 @@ func BenchmarkEntriesOfEveryNamespace(b *testing.B) {
 	}
 	r := registry.New([]string{registry.Files}, destinationrule.Kind, registry.Sidecars)
 	r.ReplaceFiles(pkitest.Must(r.ReadDocuments("a.yaml", "default", pkitest.Must(yamldoc.Read([]byte(text.String()))))))
-	c := &Controller{settings: withDefaults(new(Config)), registry: r}
-	c.derived.rules.Store(c.indexRules(nil))
+	objects := &clusterObjects{settings: withDefaults(new(Config)), registry: r}
+	in := egressInput{list: r.List, rules: objects.settings.indexRules(nil)}
 	for b.Loop() {
-		if x := c.deriveOutside(r.List, "", nil, map[string]*mesh.Resource{}); len(x.opened) != 10_000 {
+		if x := planEgress(objects, in, update{}); len(x.opened) != 10_000 {
 			b.Fatalf("%d hosts are open", len(x.opened))
 		}
 	}

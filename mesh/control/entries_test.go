@@ -50,7 +50,7 @@ func TestServicesSelectWorkloadEntries(t *testing.T) {
 			{entryYAML("Workload", "name: vm1, namespace: shop, labels: {app: web}", cartVM), ""},
 		} {
 			m.write(selectingCart + c[0])
-			if got := describe(m.Controller, mesh.Client{}); got != "80/http"+c[1] {
+			if got := describe(m.table(), mesh.Client{}); got != "80/http"+c[1] {
 				t.Errorf("%sgives %q; want %q", c[0], got, c[1])
 			}
 		}
@@ -58,7 +58,7 @@ func TestServicesSelectWorkloadEntries(t *testing.T) {
 		m.expect("web", "80/http 192.0.2.1:82,mtls")
 		m.setPolicies(istioPolicy("PeerAuthentication", "off",
 			"{selector: {matchLabels: {app: cart}}, mtls: {mode: DISABLE}}"))
-		if got := describe(m.Controller, mesh.Client{}); got != "80/http 192.0.2.1:82" {
+		if got := describe(m.table(), mesh.Client{}); got != "80/http 192.0.2.1:82" {
 			t.Errorf("with DISABLE: %q", got)
 		}
 	})
@@ -93,7 +93,7 @@ func TestInvariant13EntriesTakeNoAddressOfAnotherNamespace(t *testing.T) {
 			"t/c.example.com": "map[] map[:[240.0.0.2]] [] " + id + " 2",
 			"shop/cart":       "map[:[10.96.0.7]] map[] [cart.shop.svc.cluster.local cart.shop.svc cart.shop] [] 0",
 		} {
-			r, ok := m.table.Get(name)
+			r, ok := m.table().Get(name)
 			if !ok {
 				t.Fatalf("%s is missing", name)
 			}
@@ -103,11 +103,11 @@ func TestInvariant13EntriesTakeNoAddressOfAnotherNamespace(t *testing.T) {
 				t.Errorf("%s: got %s, want %s", name, got, want)
 			}
 		}
-		r, _ := m.table.Get("pod:10.1.0.1")
+		r, _ := m.table().Get("pod:10.1.0.1")
 		if fmt.Sprint(r.Pod.Identities) != "[spiffe://cluster.local/ns/shop/sa/cart]" {
 			t.Errorf("the pod's address has the identities %v", r.Pod.Identities)
 		}
-		if m.write(selectingCart); m.table.Has("t/a.example.com") {
+		if m.write(selectingCart); m.table().Has("t/a.example.com") {
 			t.Error("a deleted ServiceEntry is still published")
 		}
 	})
@@ -120,7 +120,7 @@ func TestAMachineHasTheLabelsOfItsEntry(t *testing.T) {
 	}
 	synctest.Test(t, func(t *testing.T) {
 		m := startFileMesh(t)
-		if e, _ := m.MachineEntries()("vm1", "shop", "cart"); e != nil {
+		if e, _ := m.Publishers.MachineEntries()("vm1", "shop", "cart"); e != nil {
 			t.Errorf("before the sources are synced: %v", e)
 		}
 		m.setPolicies("")
@@ -137,7 +137,7 @@ func TestAMachineHasTheLabelsOfItsEntry(t *testing.T) {
 			{cartEntry(cartVM) + second("x"), "with different labels"},
 		} {
 			m.write(selectingCart + c[0])
-			if e, _ := m.MachineEntries()("vm1", "shop", "cart"); !strings.Contains(fmt.Sprint(*e), c[1]) {
+			if e, _ := m.Publishers.MachineEntries()("vm1", "shop", "cart"); !strings.Contains(fmt.Sprint(*e), c[1]) {
 				t.Errorf("%sgives %v; want %s", c[0], *e, c[1])
 			}
 		}

@@ -22,13 +22,13 @@ func TestAFaultInDerivationDoesNotEndTheServer(t *testing.T) {
 		cart := registry.Name{Namespace: "shop", Name: "cart"}
 		m.registry.Drop(registry.Key{Cluster: registry.Files, Kind: registry.Services, Name: cart})
 		time.Sleep(10 * faultPause)
-		got := new(health.State).Add(m.Problems()...).Kubernetes.Mesh // the finding mesh.failing
-		if !strings.Contains(got, "cannot update the destinations") || !m.table.Has("shop/cart") {
+		got := new(health.State).Add(m.Status.Problems()...).Kubernetes.Mesh // the finding mesh.failing
+		if !strings.Contains(got, "cannot update the destinations") || !m.table().Has("shop/cart") {
 			t.Errorf("during the fault, the failures are %q, or the last destination is gone", got)
 		}
 		m.registry.Drop(broken.Key)
 		time.Sleep(2 * faultPause)
-		if s := new(health.State).Add(m.Problems()...); len(s.Retrying) > 0 || s.Kubernetes.Mesh != "" || m.table.Has("shop/cart") {
+		if s := new(health.State).Add(m.Status.Problems()...); len(s.Retrying) > 0 || s.Kubernetes.Mesh != "" || m.table().Has("shop/cart") {
 			t.Errorf("after the fault, the failures are %q and %q, or a change was lost", s.Retrying, s.Kubernetes.Mesh)
 		}
 	})

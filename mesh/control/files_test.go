@@ -17,7 +17,7 @@ func TestStatusNamesKindsThatAreNotEnforced(t *testing.T) {
 			{"{apiVersion: v1, kind: ConfigMap, metadata: {name: a}}", ""},
 		} {
 			m.write(cartService + c[0])
-			resp, err := m.GetMeshStatus(t.Context(), nil)
+			resp, err := m.Status.GetMeshStatus(t.Context(), nil)
 			got := slices.DeleteFunc(resp.GetWarnings(), func(w string) bool { return !strings.Contains(w, m.file) })
 			if err != nil || len(got) != min(len(c[1]), 1) || !strings.Contains(strings.Join(got, ""), c[1]) {
 				t.Errorf("%s: got %q, %v; want %q", c[0], got, err, c[1])

@@ -53,7 +53,7 @@ func labeled(manifest string) string {
 
 func (m *fileMesh) remoteOfCart() (all []string) {
 	synctest.Wait()
-	r, _ := m.table.Get("shop/cart")
+	r, _ := m.table().Get("shop/cart")
 	for _, e := range r.Destination.Ports[0].Remote {
 		all = append(all, e.Address)
 	}
@@ -97,15 +97,15 @@ func TestOnlyAGlobalServiceCrossesClusters(t *testing.T) {
 				for _, export := range east.All() {
 					exported += len(export.Endpoints)
 				}
-				if remote := m.remoteOfCart(); len(remote) != x.remote || exported != x.exported || m.table.Has("shop/absent") {
+				if remote := m.remoteOfCart(); len(remote) != x.remote || exported != x.exported || m.table().Has("shop/absent") {
 					t.Errorf("it exports %d endpoints, and has the remote ones %q", exported, remote)
 				}
-				r, _ := m.table.Get("shop/cart")
+				r, _ := m.table().Get("shop/cart")
 				if named := slices.Contains(r.Destination.Identities, "spiffe://cluster.local/ns/shop/sa/other"); (x.remote > 0 && !named) ||
 					(name == "local" && named) {
 					t.Errorf("its identities are %q", r.Destination.Identities)
 				}
-				status := pkitest.Must(m.GetMeshStatus(t.Context(), &chanceryv1.GetMeshStatusRequest{}))
+				status := pkitest.Must(m.Status.GetMeshStatus(t.Context(), &chanceryv1.GetMeshStatusRequest{}))
 				problems := strings.Join(slices.Concat(status.Warnings, status.SourceErrors), "\n")
 				if !strings.Contains(problems, x.status) || (x.status == "" && problems != "") {
 					t.Errorf("the problems are %q, want %q", problems, x.status)
@@ -142,17 +142,17 @@ func TestRemoteEndpointsNeverCloseAService(t *testing.T) {
 			ports += fmt.Sprintf("{name: tcp-%d, port: %[1]d}, ", 1000+i)
 		}
 		m.write(strings.Replace(labeled(cartWith("http", readyCart)), "targetPort: 8080}", "targetPort: 8080}, "+ports, 1))
-		before, _ := m.table.encoded.Get("shop/cart")
+		before, _ := m.table().encoded.Get("shop/cart")
 		x := exportAt("a", "10.2.0.1:8080")
 		for i := range global.MaxAccounts - 1 {
 			x.Accounts = append(x.Accounts, fmt.Sprint(strings.Repeat("a", 240), i))
 		}
 		west.Update(global.Exports{"shop/cart": x}, false)
 		synctest.Wait()
-		if after, _ := m.table.encoded.Get("shop/cart"); string(after) != string(before) {
+		if after, _ := m.table().encoded.Get("shop/cart"); string(after) != string(before) {
 			t.Errorf("the destination has changed from %d to %d bytes", len(before), len(after))
 		}
-		if all := fmt.Sprint(m.warnings()); !strings.Contains(all, "room for 0 of the 1 endpoints in cluster west") {
+		if all := fmt.Sprint(m.Findings.warnings()); !strings.Contains(all, "room for 0 of the 1 endpoints in cluster west") {
 			t.Errorf("the warnings are %s", all)
 		}
 	})
@@ -177,9 +177,9 @@ func TestCallsToOtherClustersAreExplained(t *testing.T) {
 			west.Update(global.Exports{"shop/cart": exportAt("other", "10.2.0.1:8080")}, true)
 			m.write(x.objects)
 			ends := &adminv1.DescribeCallRequest{PodNamespace: "shop", Pod: x.from, ServiceNamespace: "shop", Service: "cart"}
-			traffic := Traffic{Controller: m.Controller, Subscribe: func(w policy.Workload) meshsync.PolicySubscription {
+			traffic := m.Traffic(func(w policy.Workload) meshsync.PolicySubscription {
 				return m.policies.Subscribe(w)
-			}}
+			}, nil)
 			var facts callpath.Facts
 			if err := json.Unmarshal(pkitest.Must(traffic.DescribeCall(t.Context(), ends)).Facts, &facts); err != nil {
 				t.Fatal(err)

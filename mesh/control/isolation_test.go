@@ -36,7 +36,7 @@ func tenantService(name, clusterIP string, ports int, endpoints string) string {
 
 func (m *fileMesh) published(name string) *mesh.Destination {
 	m.Helper()
-	r, ok := m.table.Get(name)
+	r, ok := m.table().Get(name)
 	if !ok {
 		m.Fatalf("%s is not published", name)
 	}
@@ -46,13 +46,13 @@ func (m *fileMesh) published(name string) *mesh.Destination {
 // expectFaulty checks the objects that make `mesh status` fail, each as "NAMESPACE/NAME CLOSED".
 func (m *fileMesh) expectFaulty(want ...string) {
 	m.Helper()
-	s, err := m.GetMeshStatus(m.Context(), nil)
+	s, err := m.Status.GetMeshStatus(m.Context(), nil)
 	var got []string
 	for _, o := range s.GetInvalid() {
 		got = append(got, fmt.Sprintf("%s/%s %v", o.GetNamespace(), o.GetName(), o.GetClosed()))
 	}
-	if err != nil || !slices.Equal(got, want) || (new(health.State).Add(m.Problems()...).Kubernetes.Mesh == "") != (len(want) == 0) {
-		m.Errorf("status lists %v, %v; want %q; trouble %q", s.GetInvalid(), err, want, new(health.State).Add(m.Problems()...).Kubernetes.Mesh)
+	if err != nil || !slices.Equal(got, want) || (new(health.State).Add(m.Status.Problems()...).Kubernetes.Mesh == "") != (len(want) == 0) {
+		m.Errorf("status lists %v, %v; want %q; trouble %q", s.GetInvalid(), err, want, new(health.State).Add(m.Status.Problems()...).Kubernetes.Mesh)
 	}
 }
 
@@ -63,7 +63,7 @@ func TestInvalidRuleClosesAndIsReported(t *testing.T) {
 		m.write(cartService + cartPod +
 			destinationRuleYAML("acme", `host: "*", trafficPolicy: {tls: {mode: SIMPLE, caCrl: a}}`) +
 			destinationRuleYAML("web", `host: example.com, trafficPolicy: {tls: {mode: SIMPLE}, retryBudget: {}}`))
-		if got := describe(m.Controller, mesh.Client{Namespace: "acme"}); got != "80/httpCLOSED" {
+		if got := describe(m.table(), mesh.Client{Namespace: "acme"}); got != "80/httpCLOSED" {
 			t.Errorf("the author's clients see %q", got)
 		}
 		m.expect("web", "80/http 10.1.0.1:8080")
@@ -82,7 +82,7 @@ func TestServicesOverTheBudgetStayClosed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := startFileMesh(t)
 		m.setPolicies("")
-		before, _ := m.table.encoded.Get("shop/cart")
+		before, _ := m.table().encoded.Get("shop/cart")
 		many := repeated(300, func(i int) string { return fmt.Sprintf("{addresses: [10.2.%d.%d]}", i/250, i%250) })
 		rest := cartService + cartPod + tenantService("large", "10.96.1.3", 100, many) +
 			tenantService("wide", "10.96.1.4", maxClosedClaims+1, many)
@@ -96,7 +96,7 @@ func TestServicesOverTheBudgetStayClosed(t *testing.T) {
 				t.Errorf("%s has %d ports, addresses %v, blocked %v", name, len(d.Ports), d.Addresses, d.Blocked)
 			}
 		}
-		if after, _ := m.table.encoded.Get("shop/cart"); &after[0] != &before[0] {
+		if after, _ := m.table().encoded.Get("shop/cart"); &after[0] != &before[0] {
 			t.Error("another namespace's service has changed")
 		}
 		m.write(rest + tenantService("b", "10.96.1.2", 2, "{addresses: [10.2.0.1]}"))
@@ -108,16 +108,16 @@ func TestServicesOverTheBudgetStayClosed(t *testing.T) {
 }
 
 func TestDestinationThatNoUpdateHoldsIsClosed(t *testing.T) {
-	c := new(Controller)
+	published := new(table)
 	d := &mesh.Destination{
 		Name: "kuma.service/db", Ports: []mesh.Port{{Number: 80}},
 		External: &mesh.External{Backends: []mesh.Backend{{CA: strings.Repeat("a", maxEncodedBytes)}}},
 	}
-	if err := c.apply(map[string]*mesh.Resource{d.Name: {Destination: d}}); err != nil {
+	if err := published.apply(update{d.Name: {Destination: d}}); err != nil {
 		t.Fatal(err)
 	}
-	data, _ := c.table.encoded.Get(d.Name)
-	_, reported := c.derived.unsent.Load(d.Name)
+	data, _ := published.encoded.Get(d.Name)
+	_, reported := published.unsent.Load(d.Name)
 	if len(data) > 1000 || !strings.Contains(string(data), "CLOSED") || !reported {
 		t.Errorf("sent %.1000s; reported: %v", data, reported)
 	}
@@ -163,19 +163,18 @@ func TestAddressesOfOtherNamespacesAreNotTaken(t *testing.T) {
 }
 
 func TestUnprovenAddressesCountOnlyInTheirNamespace(t *testing.T) {
-	c := &Controller{settings: &Settings{config: Config{RootNamespace: "root"}}}
-	c.registry = registry.New([]string{"east"})
+	r := registry.New([]string{"east"})
 	pod := registry.Decode("east", registry.Pods,
 		[]byte(`{"metadata": {"name": "p"}, "spec": {"hostNetwork": true}, "status": {"podIP": "192.0.2.1"}}`),
 		"agents")
-	c.registry.Replace("east", registry.Pods, []*registry.Object{pod})
-	c.derived.addresses = newAddressOwners(c.registry)
+	r.Replace("east", registry.Pods, []*registry.Object{pod})
+	owners := newAddressOwners(r, &Settings{config: Config{RootNamespace: "root"}})
 	node := netip.MustParseAddr("192.0.2.1")
 	for namespace, want := range map[string]bool{"acme": true, "agents": false, "root": false} {
 		service := registry.Decode("east", registry.Services, []byte(`{"metadata": {"name": "x"}}`), namespace)
-		in := new(input)
+		in := new(serviceInput)
 		endpoints := []registry.Endpoint{{SliceEndpoint: &registry.SliceEndpoint{Address: node}}}
-		kept, local := c.checkEndpoints(in, registry.Instance{Object: service, Endpoints: endpoints})
+		kept, local := owners.checkEndpoints(in, registry.Instance{Object: service, Endpoints: endpoints})
 		if len(kept) != 1 || local[node] != want || (len(in.found) == 1) != want {
 			t.Errorf("%s: kept %d, local %v, findings %v", namespace, len(kept), local, in.found)
 		}

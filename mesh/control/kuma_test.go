@@ -30,13 +30,13 @@ func TestKumaFollowsAMigration(t *testing.T) {
 			env.Domain = pkitest.Must(trust.ParseDomain("old"))
 		})
 		m.write(objects)
-		if got := fmt.Sprint(MigrationBreaks(c, "other")); !strings.Contains(got, "spiffe://other/x would match") {
+		if got := fmt.Sprint(c.Publishers.MigrationBreaks("other")); !strings.Contains(got, "spiffe://other/x would match") {
 			t.Errorf("the plan has %s", got)
 		}
 		authority.doc.Store(&document.Document{Domains: map[string]*document.DomainState{"old": {Domain: "new"}}})
 		authority.adopted.Notify()
 		synctest.Wait()
-		if c.kuma.compiled.Load().Destinations[0].External.Backends[0].DecideAtEgress("spiffe://new/job").Deny {
+		if c.Publishers.meshWide.kuma.compiled.Load().Destinations[0].External.Backends[0].DecideAtEgress("spiffe://new/job").Deny {
 			t.Error("the new name is denied")
 		}
 	})

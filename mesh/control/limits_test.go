@@ -15,7 +15,7 @@ import (
 // sent returns a resource as agents get it.
 func (m *fileMesh) sent(key string) (r mesh.Resource) {
 	m.Helper()
-	data, _ := m.table.encoded.Get(key)
+	data, _ := m.table().encoded.Get(key)
 	if err := json.Unmarshal(data, &r); err != nil {
 		m.Fatalf("%s: %v", key, err)
 	}
@@ -36,7 +36,7 @@ func TestALargeHeadlessServiceIsOpen(t *testing.T) {
 		if len(open) != ports || len(open[ports-1].Endpoints) != pods {
 			t.Errorf("proxies get %d ports, the first with %d endpoints", len(open), len(open[0].Endpoints))
 		}
-		if got := m.warnings(); len(got) > 0 {
+		if got := m.Findings.warnings(); len(got) > 0 {
 			t.Errorf("warnings: %q", got)
 		}
 	})

@@ -52,7 +52,7 @@ func outsideYAML(namespace, name, spec string) string {
 // opened lists what entries open for the clients of a namespace, as DIALED:PORT>ENDPOINT.
 func (m *fileMesh) opened(namespace string) string {
 	var all []string
-	m.table.eachDestination(func(d *mesh.Destination) {
+	m.table().eachDestination(func(d *mesh.Destination) {
 		if d.Outside == nil {
 			return
 		}
@@ -83,8 +83,8 @@ func (m *fileMesh) opened(namespace string) string {
 
 // reports returns what the status says about ServiceEntries and DestinationRules.
 func (m *fileMesh) reports() string {
-	all := m.warnings()
-	for _, o := range m.faulty() {
+	all := m.Findings.warnings()
+	for _, o := range m.Findings.faulty() {
 		all = append(all, fmt.Sprint(o.Kind, " ", o.Namespace, "/", o.Name, ": ", o.Errors))
 	}
 	return strings.Join(slices.DeleteFunc(all, func(s string) bool {
@@ -349,10 +349,10 @@ func TestOnlyAnAdminsEntryStandsInForAProvider(t *testing.T) {
 			r.Replace("east", registry.ServiceEntries, []*registry.Object{registry.Decode("east", registry.ServiceEntries,
 				[]byte(`{"metadata": {"name": "e"}, "spec": {"hosts": ["authz.local"], "resolution": "STATIC",
 				"endpoints": [{"address": "`+endpoint+`"}], "ports": [{"number": 9191, "protocol": "HTTP"}]}}`), namespace)})
-			c := &Controller{settings: withDefaults(&Config{EgressNamespaces: []string{"*"}}), registry: r}
-			c.derived.rules.Store(c.indexRules(nil))
+			objects := &clusterObjects{settings: withDefaults(&Config{EgressNamespaces: []string{"*"}}), registry: r}
+			in := egressInput{list: r.List, rules: objects.settings.indexRules(nil)}
 			provides := false
-			for _, d := range c.deriveOutside(r.List, "", nil, map[string]*mesh.Resource{}).opened {
+			for _, d := range planEgress(objects, in, update{}).opened {
 				provides = provides || d.Provides("authz.local", 9191)
 				if endpoint == "127.0.0.1" && d.Preloaded() {
 					t.Errorf("applications can dial %s", d.Name)
@@ -422,7 +422,7 @@ func TestOneHostTakesATCPPort(t *testing.T) {
 		} {
 			m.write(callers + c[0])
 			takers := ""
-			m.table.eachDestination(func(d *mesh.Destination) {
+			m.table().eachDestination(func(d *mesh.Destination) {
 				if d.Outside != nil && d.Outside.TakesPort {
 					takers += d.Outside.By
 				}

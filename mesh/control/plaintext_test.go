@@ -14,7 +14,7 @@ import (
 // refused lists where a namespace's plaintext is refused.
 func (m *fileMesh) refused(namespace string) string {
 	var all []string
-	m.table.eachDestination(func(d *mesh.Destination) {
+	m.table().eachDestination(func(d *mesh.Destination) {
 		if d.OnlyRefuses() && d.ExistsFor(mesh.Client{Namespace: namespace}) {
 			all = append(all, fmt.Sprint(d.DialedName(), ":", d.Ports[0].Number))
 		}
@@ -69,8 +69,8 @@ func TestADemandForTLSNeverYieldsPlaintext(t *testing.T) {
 			if shop != c.shop || web != c.web {
 				t.Errorf("%s: refuses %q and %q; want %q and %q", c.name, shop, web, c.shop, c.web)
 			}
-			if len(m.Problems()) > 0 != c.finding {
-				t.Errorf("%s: the findings are %v", c.name, m.Problems())
+			if len(m.Status.Problems()) > 0 != c.finding {
+				t.Errorf("%s: the findings are %v", c.name, m.Status.Problems())
 			}
 		}
 

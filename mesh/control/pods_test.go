@@ -22,7 +22,7 @@ func podYAML(namespace, name, metadata, spec, status string) string {
 // expectPod checks what agents are sent for an address, without the common part of identities.
 func (m *fileMesh) expectPod(ip, want string) {
 	m.Helper()
-	data, _ := m.table.encoded.Get(mesh.PodAddress{IP: netip.MustParseAddr(ip)}.Key())
+	data, _ := m.table().encoded.Get(mesh.PodAddress{IP: netip.MustParseAddr(ip)}.Key())
 	got := strings.NewReplacer(`"`, "", "spiffe://cluster.local/ns/", "", "{", "", "}", "").Replace(string(data))
 	if got = strings.TrimPrefix(got, "pod:"); got != want {
 		m.Errorf("%s is %q; want %q", ip, got, want)
@@ -96,7 +96,7 @@ func TestPortsOfAPod(t *testing.T) {
 			m.write(step[0])
 			m.expectPod("10.1.0.1", step[1])
 		}
-		if got := describe(m.Controller, mesh.Client{}); got != "80/tcp 10.1.0.1:5000" {
+		if got := describe(m.table(), mesh.Client{}); got != "80/tcp 10.1.0.1:5000" {
 			t.Errorf("through its Service, an excluded port is %q", got)
 		}
 
@@ -116,7 +116,7 @@ func TestPortsOfAPod(t *testing.T) {
 		for _, modes := range [][2]string{{"DISABLE", "STRICT"}, {"STRICT", "DISABLE"}} {
 			port := func(i int) string { return fmt.Sprintf("%d: {mode: %s}", 10000+i, modes[1]) }
 			peer("shop", modes[0], repeated(maxExceptions+20, port))
-			r, _ := m.table.Get("pod:10.1.0.1")
+			r, _ := m.table().Get("pod:10.1.0.1")
 			if data, _ := json.Marshal(r); len(data) > 600 || !r.Pod.MTLS(10000+maxExceptions+10) {
 				t.Errorf("with many %s ports: %s", modes[1], data)
 			}

@@ -57,12 +57,12 @@ func TestServiceWithoutASelector(t *testing.T) {
 					m.write(fmt.Sprintf(objects, c.spec, c.ref))
 				}
 				m.write(fmt.Sprintf(objects, c.spec, c.ref) + c.pods)
-				r, _ := m.table.Get("shop/cart")
+				r, _ := m.table().Get("shop/cart")
 				d := r.Destination
 				if d.Ports[0].Endpoints[0].MTLS != c.mtls || (len(d.Identities) == 1) != c.mtls {
 					t.Errorf("got %+v", d)
 				}
-				found := fmt.Sprint(m.ineffective())
+				found := fmt.Sprint(m.Findings.ineffective())
 				if strings.Contains(found, "Service shop/cart: no identity may serve it") != c.reported {
 					t.Errorf("findings: %s", found)
 				}
@@ -85,7 +85,7 @@ func TestAnEndpointThatAddsNoIdentity(t *testing.T) {
 			m.policies.SetMesh(policy.Mesh{RootNamespace: "istio-system", TrustDomains: []string{"cluster.local"}})
 			m.setPolicies(strict)
 			m.write(cartWith("http", "{addresses: [10.1.0.2]}, {addresses: [10.1.0.3]}") + fmt.Sprintf(foreign, label))
-			if found := fmt.Sprint(m.ineffective()); strings.Contains(found, "at its endpoint 10.1.0.3") != fails {
+			if found := fmt.Sprint(m.Findings.ineffective()); strings.Contains(found, "at its endpoint 10.1.0.3") != fails {
 				t.Errorf("with the label %q, the findings are %s", label, found)
 			}
 			if verdict, summary := m.explainCall("shop/web", "cart"); (verdict != why.Healthy) != fails {

@@ -49,13 +49,13 @@ func TestSidecarsCloseTheirClients(t *testing.T) {
 				var closed []string
 				for _, name := range []string{"shop/web", "shop/db", "bank/web"} {
 					namespace, app, _ := strings.Cut(name, "/")
-					m.table.eachDestination(func(d *mesh.Destination) {
+					m.table().eachDestination(func(d *mesh.Destination) {
 						if d.Outside.RegistryOnly && d.ExistsFor(mesh.Client{Namespace: namespace, Labels: map[string]string{"app": app}}) {
 							closed = append(closed, name)
 						}
 					})
 				}
-				reports := fmt.Sprint(m.Ignored(), m.warnings(), m.faulty())
+				reports := fmt.Sprint(m.Findings.Ignored(), m.Findings.warnings(), m.Findings.faulty())
 				if strings.Join(closed, " ") != c.closed || !strings.Contains(reports, cmp.Or(c.report, "[] [] []")) {
 					t.Errorf("%scloses %q and reports %s; want %q and %q", c.objects, closed, reports, c.closed, c.report)
 				}

@@ -15,24 +15,21 @@ import (
 
 func TestWaypointGetsOnlyThePodsThatUseItOnItsNetwork(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := &Controller{
-			registry: registry.New([]string{"c1", "c2", "c3"}, wds.Gateways),
-			settings: &Settings{config: Config{Ztunnel: &ZtunnelConfig{}, Clusters: []ClusterConfig{
-				{Name: "c1", Network: "one"}, {Name: "c2", Network: "one"}, {Name: "c3", Network: "two"},
-			}}},
-		}
-		c.watch = c.registry.Watch()
-		c.openViews()
-		view := c.viewOf("c1")
-		for _, cluster := range c.registry.Clusters() {
-			for _, kind := range c.registry.Kinds() {
-				c.registry.Replace(cluster, kind, nil)
+		r := registry.New([]string{"c1", "c2", "c3"}, wds.Gateways)
+		settings := &Settings{config: Config{Ztunnel: &ZtunnelConfig{}, Clusters: []ClusterConfig{
+			{Name: "c1", Network: "one"}, {Name: "c2", Network: "one"}, {Name: "c3", Network: "two"},
+		}}}
+		ps := newPublishers(settings, Env{Authority: new(fakeAuthority)}, r)
+		c1 := ps.of("c1")
+		for _, cluster := range r.Clusters() {
+			for _, kind := range r.Kinds() {
+				r.Replace(cluster, kind, nil)
 			}
 		}
-		go c.followWaypointPods(t.Context(), c.registry.Watch())
+		go ps.followWaypointPods(t.Context(), r.Watch())
 		put := func(cluster string, kind *registry.Kind, namespace, name, labels, rest string) {
 			text := fmt.Appendf(nil, "{metadata: {name: %s, labels: {%s}}, %s}", name, labels, rest)
-			c.registry.Put(registry.Decode(cluster, kind, pkitest.Must(yaml.YAMLToJSON(text)), namespace))
+			r.Put(registry.Decode(cluster, kind, pkitest.Must(yaml.YAMLToJSON(text)), namespace))
 		}
 		gateway := func(cluster, purpose string) {
 			put(cluster, wds.Gateways, "shop", "wp", "istio.io/waypoint-for: "+purpose,
@@ -46,9 +43,9 @@ func TestWaypointGetsOnlyThePodsThatUseItOnItsNetwork(t *testing.T) {
 		expect := func(want string) {
 			t.Helper()
 			synctest.Wait()
-			dirty := view.watch.Take().Services
+			dirty := c1.watch.Take().Services
 			next := map[string]*mesh.Resource{}
-			view.deriveWaypointPods(dirty, false, next)
+			deriveWaypointPods(c1.objects, dirty, false, next)
 			if r := next["shop/pods:wp"]; r != nil {
 				got = fmt.Sprint(r.Destination.Pods)
 			} else if dirty[registry.Name{Namespace: "shop", Name: "pods:wp"}] {
@@ -59,7 +56,7 @@ func TestWaypointGetsOnlyThePodsThatUseItOnItsNetwork(t *testing.T) {
 			}
 		}
 		const use = "istio.io/use-waypoint: wp"
-		for i, cluster := range c.registry.Clusters() {
+		for i, cluster := range r.Clusters() {
 			gateway(cluster, "service")
 			pod(cluster, "shop", 1+i, use, "")
 		}
@@ -80,7 +77,7 @@ func TestWaypointGetsOnlyThePodsThatUseItOnItsNetwork(t *testing.T) {
 		pod("c2", "shop", 5, use, "") // another cluster claims a local pod's address
 		pod("c1", "bank", 2, "", "")
 		expect("[10.0.0.1 10.0.0.4]")
-		c.registry.Drop(registry.Key{Cluster: "c1", Kind: registry.Pods,
+		r.Drop(registry.Key{Cluster: "c1", Kind: registry.Pods,
 			Name: registry.Name{Namespace: "bank", Name: "p2"}})
 		expect("[10.0.0.1 10.0.0.2 10.0.0.4]")
 		gateway("c1", "service")

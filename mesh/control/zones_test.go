@@ -22,8 +22,8 @@ func TestHintsAndZonesArePublished(t *testing.T) {
 			d := m.published("acme/near")
 			e := d.Ports[0].Endpoints[0]
 			got := fmt.Sprintf("%v %s %s", d.Hinted, e.ForNodes, e.ForZones)
-			if got != want || len(m.warnings()) != warnings {
-				t.Errorf("got %q, want %q; warnings: %q", got, want, m.warnings())
+			if got != want || len(m.Findings.warnings()) != warnings {
+				t.Errorf("got %q, want %q; warnings: %q", got, want, m.Findings.warnings())
 			}
 			m.expectFaulty()
 		}
@@ -36,7 +36,7 @@ func TestHintsAndZonesArePublished(t *testing.T) {
 
 		m.write(strings.Replace(hinted("west"), "clusterIP:", "internalTrafficPolicy: Local, clusterIP:", 1))
 		expect("false  ", 0)
-		if m.table.Has(mesh.ZoneKey("n1")) {
+		if m.table().Has(mesh.ZoneKey("n1")) {
 			t.Error("a deleted node has a zone")
 		}
 		m.write(hinted(strings.Repeat("w", endpointBytes)))

@@ -36,10 +36,10 @@ func unsupported(value, replaces string) decision {
 
 var irrelevant = decision{class: fields.Irrelevant}
 
-// upstream describes a kind. In the world of the other objects, base lets web reach httpbin.
+// upstream describes a kind. Among the other objects, base lets web reach httpbin.
 type upstream struct {
-	kind, world, base string
-	fields, labels    map[string]decision
+	kind, others, base string
+	fields, labels     map[string]decision
 }
 
 // irrelevantLabels have no effect on any kind, unless its own table says otherwise.
@@ -63,7 +63,7 @@ func certificate(t *testing.T) []byte {
 func externalServiceFields(t *testing.T) upstream {
 	const tls = "networking.tls."
 	u := upstream{
-		kind: "ExternalService", world: dataplanes + allowWeb,
+		kind: "ExternalService", others: dataplanes + allowWeb,
 		base: "tags: {kuma.io/service: httpbin}, networking: {address: 'httpbin.example:80', tls: {enabled: true, " +
 			"caCert: {file: /ca}, clientCert: {file: /cert}, clientKey: {file: /key}}}",
 		fields: map[string]decision{
@@ -103,7 +103,7 @@ func meshPermissionFields() upstream {
 	u := upstream{
 		kind: "MeshTrafficPermission", base: "spec: {" + target + ", " + source + "}",
 		// The rival comes second, unless labels reorder them.
-		world: httpbin + dataplanes +
+		others: httpbin + dataplanes +
 			mtp("x", target+", "+strings.NewReplacer("web", "backend", "Allow", "Deny").Replace(source)),
 		fields: map[string]decision{
 			"targetRef.kind":            enforced("", "Dataplane"),
@@ -143,7 +143,7 @@ func meshPermissionFields() upstream {
 func dataplaneFields() upstream {
 	const base = "networking: {inbound: [{tags: {kuma.io/service: web}}]}"
 	u := upstream{
-		kind: "Dataplane", world: httpbin + allowWeb, base: base,
+		kind: "Dataplane", others: httpbin + allowWeb, base: base,
 		fields: map[string]decision{
 			"networking.inbound.tags": enforced("", "{kuma.io/service: other}"),
 			"networking.gateway.tags": enforced("networking: {gateway: {tags: {kuma.io/service: web}}}",
@@ -169,7 +169,7 @@ func dataplaneFields() upstream {
 
 func TestEveryUpstreamFieldIsClassified(t *testing.T) {
 	for _, u := range []upstream{externalServiceFields(t), meshPermissionFields(), dataplaneFields(), {
-		kind: "TrafficPermission", world: httpbin + dataplanes,
+		kind: "TrafficPermission", others: httpbin + dataplanes,
 		base: "sources: [{match: {kuma.io/service: web}}], destinations: [{match: {kuma.io/service: httpbin}}]",
 		fields: map[string]decision{
 			"sources.match":      enforced("", "{kuma.io/service: backend}"),
@@ -222,13 +222,13 @@ func (u upstream) check(t *testing.T, d decision, prefix, path []string) {
 		d.base = u.base
 	}
 	object := yamlValue(t, "{type: "+u.kind+", name: web, "+d.base+"}")
-	was := compile(t, u.world+"---\n"+jsonText(t, object))
+	was := compile(t, u.others+"---\n"+jsonText(t, object))
 	if d.replaces != "" {
 		set(object, slices.Concat(prefix, strings.Split(d.replaces, ".")), nil)
 	}
 	set(object, slices.Concat(prefix, path), yamlValue(t, d.value))
 	o := parse(t, jsonText(t, object))[0]
-	is := compileAny(t, u.world+"---\n"+jsonText(t, object))
+	is := compileAny(t, u.others+"---\n"+jsonText(t, object))
 	same := jsonText(t, was.Destinations) == jsonText(t, is.Destinations)
 	switch name := strings.Join(path, "."); {
 	case d.class == fields.Unsupported:

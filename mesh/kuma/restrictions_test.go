@@ -28,7 +28,7 @@ func TestDenyMatchesAtLeastWhatKumasDoes(t *testing.T) {
 	front := client("shop", "front", "app", "front", "kuma.io/own", "x")
 	job := client("shop", "job")
 	two := client("default", "two")
-	world := httpbin + dataplanes + openMesh + dp("two", "S: a, version: v1 | S: b, version: v2") +
+	others := httpbin + dataplanes + openMesh + dp("two", "S: a, version: v1 | S: b, version: v2") +
 		service("shop", "front", "selector: {app: front}, ports: [{port: 80}]") +
 		service("shop", "admin", "selector: {app: front}, ports: [{port: 81}]")
 	known := workloads(Workload{Client: front, Aliases: []string{"store"}},
@@ -50,8 +50,8 @@ func TestDenyMatchesAtLeastWhatKumasDoes(t *testing.T) {
 		"kind: MeshSubset": {front, job, web, two},
 	} {
 		t.Run(source, func(t *testing.T) {
-			direct := compile(t, world+denying(source), known)
-			through := compile(t, world+denying(source), known, viaEgress)
+			direct := compile(t, others+denying(source), known)
+			through := compile(t, others+denying(source), known, viaEgress)
 			for _, c := range []mesh.Client{front, job, web, two} {
 				want := !slices.ContainsFunc(denied, func(d mesh.Client) bool { return d.ID("") == c.ID("") })
 				if reaches(direct, c) != want {
@@ -61,7 +61,7 @@ func TestDenyMatchesAtLeastWhatKumasDoes(t *testing.T) {
 			}
 		})
 	}
-	if m := compile(t, world+denying("kind: MeshService, name: ghost_shop_svc"), known); !m.UsesWorkloads ||
+	if m := compile(t, others+denying("kind: MeshService, name: ghost_shop_svc"), known); !m.UsesWorkloads ||
 		!slices.Equal(m.Unknown, []string{"ghost_shop_svc"}) {
 		t.Errorf("a Deny of an unknown controller must be reported, and follow the pods: %v", m.Unknown)
 	}
@@ -98,7 +98,7 @@ func TestSecondObjectOfANameKeepsItsRestrictions(t *testing.T) {
 }
 
 func TestPoliciesForTheEgress(t *testing.T) {
-	world := httpbin + dataplanes + allowAll + service("kuma-system", "egress", "ports: [{name: ze, port: 10002}]")
+	others := httpbin + dataplanes + allowAll + service("kuma-system", "egress", "ports: [{name: ze, port: 10002}]")
 	pod := Workload{Client: client("kuma-system", "egress", "app", "ze"), Aliases: []string{"egress-1"}}
 	const applies, ignored, closes = "web", "web backend", ""
 	for ref, want := range map[string]string{
@@ -108,7 +108,7 @@ func TestPoliciesForTheEgress(t *testing.T) {
 		"name: web": ignored, "namespace: shop": ignored, "labels: {app: web, kuma.io/zone: z1}": ignored,
 		"labels: {kuma.io/display-name: web}": ignored, "sectionName: other": closes, "labels: {kuma.io/zone: z1}": closes,
 	} {
-		m := compile(t, world+mtp("m", "targetRef: {kind: Dataplane, "+ref+"}, "+rules("allow: ["+id("Exact", webID)+"]")),
+		m := compile(t, others+mtp("m", "targetRef: {kind: Dataplane, "+ref+"}, "+rules("allow: ["+id("Exact", webID)+"]")),
 			viaEgress, workloads(pod))
 		t.Run(ref, func(t *testing.T) {
 			passes(t, m, 0, map[string]bool{webID: want != closes, backendID: want == ignored})

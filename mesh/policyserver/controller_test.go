@@ -38,8 +38,8 @@ func domain(t *testing.T, name string) trust.Domain {
 
 type who struct{}
 
-// world is a controller for a directory of policy files, which runs until the test ends.
-type world struct {
+// fixture is a controller for a directory of policy files, which runs until the test ends.
+type fixture struct {
 	*Controller
 	t   *testing.T
 	dir string
@@ -48,14 +48,14 @@ type world struct {
 	sub meshsync.PolicySubscription
 }
 
-func (w *world) write(name, text string) {
+func (w *fixture) write(name, text string) {
 	w.t.Helper()
 	if err := os.WriteFile(filepath.Join(w.dir, name), []byte(text), 0o600); err != nil {
 		w.t.Fatal(err)
 	}
 }
 
-func newWorld(t *testing.T, c *Config, files map[string]string, keys ...string) *world {
+func newFixture(t *testing.T, c *Config, files map[string]string, keys ...string) *fixture {
 	t.Helper()
 	dir := t.TempDir()
 	c.Files = append(c.Files, dir)
@@ -64,15 +64,15 @@ func newWorld(t *testing.T, c *Config, files map[string]string, keys ...string) 
 			t.Fatal(err)
 		}
 	}
-	w := newWorldOf(t, c, nil, keys...)
+	w := newFixtureOf(t, c, nil, keys...)
 	w.dir = dir
 	return w
 }
 
-// newWorldOf opens a controller with the given config.
-func newWorldOf(t *testing.T, c *Config, all []clusters.Config, keys ...string) *world {
+// newFixtureOf opens a controller with the given config.
+func newFixtureOf(t *testing.T, c *Config, all []clusters.Config, keys ...string) *fixture {
 	t.Helper()
-	w := &world{t: t, reg: prometheus.NewRegistry()}
+	w := &fixture{t: t, reg: prometheus.NewRegistry()}
 	w.doc.Store(&document.Document{Version: 1, Domains: map[string]*document.DomainState{"td": {}}})
 	if keys == nil {
 		keys = []string{filepath.Join(t.TempDir(), "keys.json")}
@@ -101,12 +101,31 @@ func newWorldOf(t *testing.T, c *Config, all []clusters.Config, keys ...string) 
 	if err != nil {
 		t.Fatal(err)
 	}
-	w.sub = w.Subscribe().Subscribe(policy.Workload{Namespace: "shop", ServiceAccount: "web", Name: "web-1", Labels: map[string]string{"app": "web"}})
+	w.subscribe()
 	return w
 }
 
+func (w *fixture) subscribe() {
+	w.sub = w.Subscribe().Subscribe(policy.Workload{Namespace: "shop", ServiceAccount: "web", Name: "web-1", Labels: map[string]string{"app": "web"}})
+}
+
+// reopen replaces the controller, which must not run yet, by one with a changed Env.
+func (w *fixture) reopen(edit func(*Env)) {
+	w.t.Helper()
+	env := w.env
+	w.reg = prometheus.NewRegistry()
+	env.Metrics = w.reg
+	edit(&env)
+	var err error
+	w.Controller, err = w.settings.Open(env)
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	w.subscribe()
+}
+
 // run runs the controller.
-func (w *world) run() {
+func (w *fixture) run() {
 	ctx, cancel := context.WithCancel(w.t.Context())
 	done := make(chan error, 1)
 	go func() { done <- w.Run(ctx) }()
@@ -119,7 +138,7 @@ func (w *world) run() {
 }
 
 // until waits until the workload's policy set satisfies ok, and returns it.
-func (w *world) until(what string, ok func(*policy.Set) bool) *policy.Set {
+func (w *fixture) until(what string, ok func(*policy.Set) bool) *policy.Set {
 	w.t.Helper()
 	end := time.After(30 * time.Second)
 	for {
@@ -130,14 +149,14 @@ func (w *world) until(what string, ok func(*policy.Set) bool) *policy.Set {
 		select {
 		case <-changed:
 		case <-end:
-			w.t.Fatalf("not within 30 s: %s; have %+v, trouble %q", what, set, w.failures(0))
+			w.t.Fatalf("not within 30 s: %s; have %+v, trouble %q", what, set, w.sources.failures(0))
 		}
 	}
 }
 
-func (w *world) list() (all []policy.Status, resp *chanceryv1.ListPoliciesResponse) {
+func (w *fixture) list() (all []policy.Status, resp *chanceryv1.ListPoliciesResponse) {
 	w.t.Helper()
-	resp, err := w.ListPolicies(context.WithValue(w.t.Context(), who{}, true), &chanceryv1.ListPoliciesRequest{})
+	resp, err := w.Admin.ListPolicies(context.WithValue(w.t.Context(), who{}, true), &chanceryv1.ListPoliciesRequest{})
 	if err != nil {
 		w.t.Fatal(err)
 	}
@@ -160,7 +179,7 @@ const strictMesh = "apiVersion: security.istio.io/v1\nkind: PeerAuthentication\n
 
 // TestFilesBecomeSets checks that policies from files reach a workload, and are updated when the files change.
 func TestFilesBecomeSets(t *testing.T) {
-	w := newWorld(t, &Config{SeveralProviders: true}, map[string]string{
+	w := newFixture(t, &Config{SeveralProviders: true}, map[string]string{
 		"a.yaml": strictMesh + "kind: Deployment\napiVersion: apps/v1\n---\n" + authorization("shop", "web", "ALLOW", "td/ns/shop/sa/front"), "notes.txt": "not: [read",
 	})
 	if set, _, _ := w.sub.Set(); set != nil {
@@ -184,19 +203,19 @@ func TestFilesBecomeSets(t *testing.T) {
 // version or, if it never had one, denies requests.
 func TestD26LastGood(t *testing.T) {
 	good := authorization("shop", "web", "ALLOW", "td/ns/shop/sa/front")
-	w := newWorld(t, &Config{}, map[string]string{"a.yaml": good})
+	w := newFixture(t, &Config{}, map[string]string{"a.yaml": good})
 	w.run()
 	w.until("the first set", func(s *policy.Set) bool { return s != nil && len(s.Authorizations) == 1 })
 	w.write("a.yaml", good+"{{ not yaml")
-	for deadline := time.Now().Add(30 * time.Second); len(w.failures(0)) == 0; time.Sleep(10 * time.Millisecond) {
+	for deadline := time.Now().Add(30 * time.Second); len(w.sources.failures(0)) == 0; time.Sleep(10 * time.Millisecond) {
 		if time.Now().After(deadline) {
 			t.Fatal("a file that is no YAML is no trouble")
 		}
 	}
-	if failure := strings.Join(w.failures(0), "; "); !strings.Contains(failure, filepath.Join(w.dir, "a.yaml")+":") {
+	if failure := strings.Join(w.sources.failures(0), "; "); !strings.Contains(failure, filepath.Join(w.dir, "a.yaml")+":") {
 		t.Errorf("%q names no line", failure)
 	}
-	if s := w.Status(); s.Unread || s.Invalid != 0 || s.Objects != 1 {
+	if s := w.Health.Status(); s.Unread || s.Invalid != 0 || s.Objects != 1 {
 		t.Errorf("%v", s)
 	}
 	w.write("a.yaml", strings.Replace(good, "principals", "colours", 1)+strings.Replace(authorization("shop", "new", "ALLOW", "x"), "principals", "colours", 1))
@@ -213,10 +232,10 @@ func TestD26LastGood(t *testing.T) {
 	if len(all) != 2 || all[0].Ref.Name != "new" || all[0].LastGood || all[0].Accepted || !all[1].LastGood || len(all[1].Errors) == 0 || !strings.Contains(all[1].Source, "a.yaml:1") {
 		t.Errorf("%+v", all)
 	}
-	if s := w.Status(); s.Invalid != 2 || len(s.InvalidNames) != 2 || !strings.Contains(s.InvalidNames[0], "colours") {
+	if s := w.Health.Status(); s.Invalid != 2 || len(s.InvalidNames) != 2 || !strings.Contains(s.InvalidNames[0], "colours") {
 		t.Errorf("%v", s)
 	}
-	resp, err := w.ExportPolicies(context.WithValue(t.Context(), who{}, true), &chanceryv1.ExportPoliciesRequest{})
+	resp, err := w.Admin.ExportPolicies(context.WithValue(t.Context(), who{}, true), &chanceryv1.ExportPoliciesRequest{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -235,16 +254,16 @@ func TestD26LastGood(t *testing.T) {
 func TestD26LastGoodOverRestarts(t *testing.T) {
 	good := authorization("shop", "web", "ALLOW", "td/ns/shop/sa/front")
 	gone := authorization("shop", "gone", "ALLOW", "td/ns/shop/sa/gone")
-	first := newWorld(t, &Config{}, map[string]string{"a.yaml": gone, "b.yaml": good})
+	first := newFixture(t, &Config{}, map[string]string{"a.yaml": gone, "b.yaml": good})
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 1)
 	go func() { done <- first.Run(ctx) }()
 	first.until("the first set", func(s *policy.Set) bool { return s != nil && len(s.Authorizations) == 2 })
 	broken := strings.Replace(good, "principals", "colours", 1)
 	first.write("b.yaml", broken)
-	for deadline := time.Now().Add(30 * time.Second); first.Status().Invalid != 1; time.Sleep(10 * time.Millisecond) {
+	for deadline := time.Now().Add(30 * time.Second); first.Health.Status().Invalid != 1; time.Sleep(10 * time.Millisecond) {
 		if time.Now().After(deadline) {
-			t.Fatal(first.Status())
+			t.Fatal(first.Health.Status())
 		}
 	}
 	cancel()
@@ -273,9 +292,9 @@ func TestD26LastGoodOverRestarts(t *testing.T) {
 			}
 			// The invalid object is read while another file is still unparsable, so the first complete read comes
 			// later.
-			w := newWorld(t, &Config{}, map[string]string{"b.yaml": broken, "c.yaml": "{{ not yaml"}, file)
+			w := newFixture(t, &Config{}, map[string]string{"b.yaml": broken, "c.yaml": "{{ not yaml"}, file)
 			w.run()
-			for deadline := time.Now().Add(30 * time.Second); len(w.failures(0)) == 0 || w.Status().Objects == 0; time.Sleep(10 * time.Millisecond) {
+			for deadline := time.Now().Add(30 * time.Second); len(w.sources.failures(0)) == 0 || w.Health.Status().Objects == 0; time.Sleep(10 * time.Millisecond) {
 				if time.Now().After(deadline) {
 					t.Fatal("a file that is no YAML is no trouble")
 				}
@@ -295,18 +314,18 @@ func TestD26LastGoodOverRestarts(t *testing.T) {
 // TestD26NothingBeforeAllIsRead checks that a server publishes no policies until it has parsed every file, and reports
 // the file that failed.
 func TestD26NothingBeforeAllIsRead(t *testing.T) {
-	w := newWorld(t, &Config{}, map[string]string{"a.yaml": strictMesh, "b.yaml": "{{ not yaml"})
+	w := newFixture(t, &Config{}, map[string]string{"a.yaml": strictMesh, "b.yaml": "{{ not yaml"})
 	w.run()
-	for deadline := time.Now().Add(30 * time.Second); len(w.Status().Error) == 0 || !strings.Contains(w.Status().Error, "b.yaml"); time.Sleep(10 * time.Millisecond) {
+	for deadline := time.Now().Add(30 * time.Second); len(w.Health.Status().Error) == 0 || !strings.Contains(w.Health.Status().Error, "b.yaml"); time.Sleep(10 * time.Millisecond) {
 		if time.Now().After(deadline) {
-			t.Fatal(w.Status())
+			t.Fatal(w.Health.Status())
 		}
 	}
-	if set, _, _ := w.sub.Set(); set != nil || !w.Status().Unread {
-		t.Errorf("%+v is told, unread %t", set, w.Status().Unread)
+	if set, _, _ := w.sub.Set(); set != nil || !w.Health.Status().Unread {
+		t.Errorf("%+v is told, unread %t", set, w.Health.Status().Unread)
 	}
 	admin := context.WithValue(t.Context(), who{}, true)
-	if _, err := w.ExportPolicies(admin, &chanceryv1.ExportPoliciesRequest{}); status.Code(err) != codes.FailedPrecondition || !strings.Contains(err.Error(), "b.yaml") {
+	if _, err := w.Admin.ExportPolicies(admin, &chanceryv1.ExportPoliciesRequest{}); status.Code(err) != codes.FailedPrecondition || !strings.Contains(err.Error(), "b.yaml") {
 		t.Error(err)
 	}
 	w.write("b.yaml", "")
@@ -315,38 +334,31 @@ func TestD26NothingBeforeAllIsRead(t *testing.T) {
 
 // TestTwice checks that the first definition wins if two files define an object, and that the duplicate is reported.
 func TestTwice(t *testing.T) {
-	w := newWorld(t, &Config{}, map[string]string{"a.yaml": authorization("shop", "web", "DENY", "td/a"), "b.yaml": authorization("shop", "web", "ALLOW", "td/a")})
+	w := newFixture(t, &Config{}, map[string]string{"a.yaml": authorization("shop", "web", "DENY", "td/a"), "b.yaml": authorization("shop", "web", "ALLOW", "td/a")})
 	w.run()
 	set := w.until("the set", func(s *policy.Set) bool { return s != nil })
 	if len(set.Authorizations) != 1 || set.Authorizations[0].Action != policy.Deny {
 		t.Errorf("%+v", set.Authorizations)
 	}
-	if failure := strings.Join(w.failures(0), "; "); !strings.Contains(failure, "b.yaml:1: AuthorizationPolicy shop/web is also defined at "+filepath.Join(w.dir, "a.yaml")+":1, which takes precedence") {
+	if failure := strings.Join(w.sources.failures(0), "; "); !strings.Contains(failure, "b.yaml:1: AuthorizationPolicy shop/web is also defined at "+filepath.Join(w.dir, "a.yaml")+":1, which takes precedence") {
 		t.Errorf("%q", failure)
 	}
 }
 
 // TestUnauthenticatedCallersAreNotAnswered checks that the admin RPCs reject unauthenticated callers.
 func TestUnauthenticatedCallersAreNotAnswered(t *testing.T) {
-	w := newWorld(t, &Config{}, nil)
-	if _, err := w.ListPolicies(t.Context(), &chanceryv1.ListPoliciesRequest{}); status.Code(err) != codes.PermissionDenied {
+	w := newFixture(t, &Config{}, nil)
+	if _, err := w.Admin.ListPolicies(t.Context(), &chanceryv1.ListPoliciesRequest{}); status.Code(err) != codes.PermissionDenied {
 		t.Error(err)
 	}
-	if _, err := w.ExportPolicies(t.Context(), &chanceryv1.ExportPoliciesRequest{}); status.Code(err) != codes.PermissionDenied {
+	if _, err := w.Admin.ExportPolicies(t.Context(), &chanceryv1.ExportPoliciesRequest{}); status.Code(err) != codes.PermissionDenied {
 		t.Error(err)
-	}
-	admin := context.WithValue(t.Context(), who{}, true)
-	if _, err := (*Controller)(nil).ListPolicies(admin, &chanceryv1.ListPoliciesRequest{}); status.Code(err) != codes.FailedPrecondition {
-		t.Error(err)
-	}
-	if (*Controller)(nil).Status() != nil || (*Controller)(nil).Subscribe().Subscribe != nil || (*Controller)(nil).Former(domain(t, "td")) != nil {
-		t.Error("a server without policies says something of them")
 	}
 }
 
 // TestReached checks that agents' acknowledgments and rejections are listed for each object in their policy sets.
 func TestReached(t *testing.T) {
-	w := newWorld(t, &Config{}, map[string]string{"a.yaml": strictMesh + authorization("shop", "web", "DENY", "td/a") + authorization("other", "x", "DENY", "td/a")})
+	w := newFixture(t, &Config{}, map[string]string{"a.yaml": strictMesh + authorization("shop", "web", "DENY", "td/a") + authorization("other", "x", "DENY", "td/a")})
 	w.run()
 	set := w.until("the set", func(s *policy.Set) bool { return s != nil })
 	pod := set.Workload
@@ -369,11 +381,11 @@ func TestReached(t *testing.T) {
 			t.Errorf("%s: %v", all[i].Ref, p)
 		}
 	}
-	if s := w.Status(); s.Rejected != 1 || !strings.Contains(strings.Join(s.Rejections, ""), "chancery.http.deny: no such filter") {
+	if s := w.Health.Status(); s.Rejected != 1 || !strings.Contains(strings.Join(s.Rejections, ""), "chancery.http.deny: no such filter") {
 		t.Errorf("%v", s)
 	}
 	for _, q := range []*chanceryv1.ListPoliciesRequest{{Namespace: "other"}, {Name: "web"}} {
-		resp, err := w.ListPolicies(context.WithValue(t.Context(), who{}, true), q)
+		resp, err := w.Admin.ListPolicies(context.WithValue(t.Context(), who{}, true), q)
 		if err != nil || len(resp.GetPolicies()) != 1 {
 			t.Errorf("%v: %v, %v", q, resp, err)
 		}
@@ -386,11 +398,11 @@ func TestFormer(t *testing.T) {
 	text := strictMesh + authorization("shop", "by-principal", "ALLOW", "td/ns/a/sa/b") + authorization("shop", "by-prefix", "DENY", "td/ns/a/*") +
 		authorization("shop", "of-another", "DENY", "tdx/ns/a/sa/b") + authorization("shop", "any", "DENY", "td*") +
 		strings.Replace(authorization("shop", "by-domain", "DENY", "td"), "principals", "trustDomains", 1)
-	w := newWorld(t, &Config{}, map[string]string{"a.yaml": text})
+	w := newFixture(t, &Config{}, map[string]string{"a.yaml": text})
 	w.run()
 	w.until("the set", func(s *policy.Set) bool { return s != nil })
 	var got []string
-	for _, u := range w.Former(domain(t, "td")) {
+	for _, u := range w.Migration.Former(domain(t, "td")) {
 		if u.Kind != "allows" || u.Count != 0 {
 			t.Errorf("%+v", u)
 		}
@@ -409,7 +421,7 @@ func TestFormer(t *testing.T) {
 	}
 	w.write("a.yaml", text)
 	w.until("all", func(s *policy.Set) bool { return len(s.Authorizations) > 2*MaxFormerUses })
-	if uses := w.Former(domain(t, "td")); len(uses) != MaxFormerUses+1 || uses[MaxFormerUses].Count != 2*MaxFormerUses+3 {
+	if uses := w.Migration.Former(domain(t, "td")); len(uses) != MaxFormerUses+1 || uses[MaxFormerUses].Count != 2*MaxFormerUses+3 {
 		t.Errorf("%+v", uses)
 	}
 }
@@ -427,7 +439,7 @@ func TestMeshConfig(t *testing.T) {
 	const text = "rootNamespace: root\ntrustDomainAliases: [old, foreign]\npathNormalization: {normalization: MERGE_SLASHES}\n" +
 		"extensionProviders:\n- {name: a, envoyExtAuthzGrpc: {service: authz.example.com, port: 9000}}\n- {name: b, envoyExtAuthzGrpc: {service: authz.example.com, port: 9000}}\n"
 	write(text)
-	w := newWorld(t, &Config{MeshConfig: file, Providers: []ProviderConfig{{Name: "a", Type: "agent"}}}, map[string]string{"a.yaml": strings.Replace(strictMesh, "istio-system", "root", 1)})
+	w := newFixture(t, &Config{MeshConfig: file, Providers: []ProviderConfig{{Name: "a", Type: "agent"}}}, map[string]string{"a.yaml": strings.Replace(strictMesh, "istio-system", "root", 1)})
 	w.run()
 	set := w.until("the set", func(s *policy.Set) bool { return s != nil })
 	if m := set.Mesh; m.RootNamespace != "root" || !slices.Equal(m.TrustDomains, []string{"td", "alias", "old"}) || m.Paths != policy.PathMerge || m.Providers["a"].Type != "agent" ||
@@ -446,7 +458,7 @@ func TestMeshConfig(t *testing.T) {
 	}
 	for _, bad := range []string{strings.Replace(text, "root\n", "other\n", 1), "{{"} {
 		write(bad)
-		for deadline := time.Now().Add(30 * time.Second); len(w.failures(0)) == 0; time.Sleep(10 * time.Millisecond) {
+		for deadline := time.Now().Add(30 * time.Second); len(w.sources.failures(0)) == 0; time.Sleep(10 * time.Millisecond) {
 			if time.Now().After(deadline) {
 				t.Fatalf("%q is no trouble", bad)
 			}
@@ -461,7 +473,7 @@ func TestMeshConfig(t *testing.T) {
 	}
 	env := w.env
 	env.Metrics = prometheus.NewRegistry()
-	if restarted, err := p.Open(env); err != nil || restarted.mesh.root != "root" {
+	if restarted, err := p.Open(env); err != nil || restarted.sources.mesh.root != "root" {
 		t.Errorf("a restart does not use the last valid mesh config: %v", err)
 	}
 	env.GoodFile = filepath.Join(t.TempDir(), "good")
@@ -472,7 +484,7 @@ func TestMeshConfig(t *testing.T) {
 
 // TestMigrating checks that the CA's new trust domain is listed first, and that its former one still applies.
 func TestMigrating(t *testing.T) {
-	w := newWorld(t, &Config{}, nil)
+	w := newFixture(t, &Config{}, nil)
 	w.run()
 	w.until("the set", func(s *policy.Set) bool { return s != nil })
 	w.doc.Store(&document.Document{Version: 2, Domains: map[string]*document.DomainState{"td": {Domain: "new", Former: []string{"td"}}}})
@@ -481,10 +493,11 @@ func TestMigrating(t *testing.T) {
 
 // TestMetricsAreDocumented checks that docs/reference/metrics.md lists exactly the registered policy metrics.
 func TestMetricsAreDocumented(t *testing.T) {
-	w := newWorld(t, &Config{}, nil)
-	w.env.Proxies.Name = "east"
-	w.env.Linkerd = new(linkerd.Defaults())
-	w.ServeLinkerd(grpc.NewServer(), nil, nil)
+	w := newFixture(t, &Config{}, nil)
+	env := w.env
+	env.Linkerd = new(linkerd.Defaults())
+	w.Linkerd = &LinkerdProxies{env: env, installation: new(installation)}
+	w.Linkerd.ServeInbound(grpc.NewServer(), nil, nil)
 	data, err := os.ReadFile("../../docs/reference/metrics.md")
 	if err != nil {
 		t.Fatal(err)
@@ -512,9 +525,9 @@ func TestMetricsAreDocumented(t *testing.T) {
 func TestHalfWritten(t *testing.T) {
 	one := authorization("shop", "one", "DENY", "td/a")
 	two := authorization("shop", "two", "DENY", "td/a")
-	w := newWorld(t, &Config{}, map[string]string{"a.yaml": one, "b.yaml": two})
+	w := newFixture(t, &Config{}, map[string]string{"a.yaml": one, "b.yaml": two})
 	var step atomic.Int32
-	w.files = NewWatcher(FilesConfig{Paths: []string{w.dir}, Gone: w.fileGone, Logger: slog.New(slog.DiscardHandler),
+	w.sources.files.watcher = NewWatcher(FilesConfig{Paths: []string{w.dir}, Gone: w.sources.files.drop, Logger: slog.New(slog.DiscardHandler),
 		Take: func(path string, data []byte) error {
 			defer func() { // while the files are read
 				switch {
@@ -530,7 +543,7 @@ func TestHalfWritten(t *testing.T) {
 					w.write("a.yaml", authorization("shop", "three", "DENY", "td/a")+one+two)
 				}
 			}()
-			return w.takeFile(path, data)
+			return w.sources.files.take(path, data)
 		}})
 	w.run()
 	w.until("the first set", func(s *policy.Set) bool { return s != nil && len(s.Authorizations) == 2 })
@@ -554,12 +567,12 @@ func TestHalfWrittenMesh(t *testing.T) {
 	}
 	const text = "trustDomainAliases: [old]\n"
 	write(text)
-	w := newWorld(t, &Config{MeshConfig: file}, nil)
-	w.meshFile = NewWatcher(FilesConfig{Paths: []string{file}, Gone: func(string) {}, Logger: slog.New(slog.DiscardHandler), Take: func(path string, data []byte) error {
+	w := newFixture(t, &Config{MeshConfig: file}, nil)
+	w.sources.mesh.watcher = NewWatcher(FilesConfig{Paths: []string{file}, Gone: func(string) {}, Logger: slog.New(slog.DiscardHandler), Take: func(path string, data []byte) error {
 		if len(data) == 0 {
 			defer write(strings.Replace(text, "old", "old, older", 1))
 		}
-		return w.takeMesh(path, data)
+		return w.sources.mesh.take(path, data)
 	}})
 	w.run()
 	w.until("the set", func(s *policy.Set) bool { return s != nil })
@@ -573,7 +586,9 @@ func TestHalfWrittenMesh(t *testing.T) {
 }
 
 // reportedBy sets one source for all reports and for those of problems.
-func (w *world) reportedBy(reports func() []meshsync.PolicyReport) { w.SetReports(reports, reports) }
+func (w *fixture) reportedBy(reports func() []meshsync.PolicyReport) {
+	w.Reports.SetSources(reports, reports)
+}
 
 // fakeAuthority is a leader whose document has to be polled.
 type fakeAuthority struct {

@@ -32,16 +32,16 @@ var marks = map[string][2]string{
 	"excluding": {"chancery.dev/capture=node", "chancery.dev/exclude-inbound-ports=80"},
 }
 
-// coveredWorld has one policy, and pods named NAMESPACE/KIND with the label app=KIND. Its ztunnels are connected.
-func coveredWorld(t *testing.T, manifest string, pods ...string) *world {
-	return surroundedWorld(t, manifest, pods, Surroundings{})
+// coveredFixture has one policy, and pods named NAMESPACE/KIND with the label app=KIND. Its ztunnels are connected.
+func coveredFixture(t *testing.T, manifest string, pods ...string) *fixture {
+	return surroundedFixture(t, manifest, pods, Surroundings{})
 }
 
-// surroundedWorld is coveredWorld with the Services of some Surroundings.
-func surroundedWorld(t *testing.T, manifest string, pods []string, services Surroundings) *world {
-	w := newWorld(t, &Config{}, map[string]string{"a.yaml": manifest})
+// surroundedFixture is coveredFixture with the Services of some Surroundings.
+func surroundedFixture(t *testing.T, manifest string, pods []string, services Surroundings) *fixture {
+	w := newFixture(t, &Config{}, map[string]string{"a.yaml": manifest})
 	watch := podwatch.New(podwatch.Config{Logger: slog.New(slog.DiscardHandler)})
-	w.Controller.Observe(Surroundings{
+	w.Coverage.Observe(Surroundings{
 		Pods:        map[string]*podwatch.Watch{"c": watch},
 		Ztunnel:     func(string, string) (bool, bool) { return true, true },
 		OptedIn:     func(_, namespace string) bool { return namespace == "labeled" },
@@ -72,8 +72,8 @@ func surroundedWorld(t *testing.T, manifest string, pods []string, services Surr
 	return w
 }
 
-func (w *world) covered() (s coveredStatus) {
-	resp, err := w.ListPolicies(context.WithValue(w.t.Context(), who{}, true), &chanceryv1.ListPoliciesRequest{})
+func (w *fixture) covered() (s coveredStatus) {
+	resp, err := w.Admin.ListPolicies(context.WithValue(w.t.Context(), who{}, true), &chanceryv1.ListPoliciesRequest{})
 	if err == nil {
 		err = json.Unmarshal(resp.GetPolicies()[0].GetStatus(), &s)
 	}
@@ -129,15 +129,15 @@ func TestStatusNamesTheEnforcerOfEachPod(t *testing.T) {
 	} {
 		t.Run(x.name, func(t *testing.T) {
 			t.Parallel()
-			w := coveredWorld(t, x.manifest, strings.Fields(x.pods)...)
+			w := coveredFixture(t, x.manifest, strings.Fields(x.pods)...)
 			s := w.covered()
 			got := []string(nil)
-			open, closed := w.Controller.Gaps()
+			open, closed := w.Coverage.Gaps()
 			for _, share := range s.Enforcement {
 				got = append(got, map[bool]string{true: "!"}[share.Gap()]+string(share.Outcome)+":"+
 					strings.Join(share.Examples, ","))
 				namespace, name, _ := strings.Cut(share.Examples[0], "/")
-				notices := w.Controller.Notifier()("c", namespace, name)
+				notices := w.Coverage.Notifier()("c", namespace, name)
 				if share.Gap() != strings.Contains(fmt.Sprint(open, closed), share.String()) ||
 					share.Expected != strings.HasSuffix(share.String(), "(raises no finding)") ||
 					share.Gap() != (len(notices) > 0 && notices[0].Gap()) ||
@@ -155,7 +155,7 @@ func TestStatusNamesTheEnforcerOfEachPod(t *testing.T) {
 
 // An agent's subscription proves nothing until a proxy has taken the filters.
 func TestOnlyAnEnvoyThatHasThePolicyCountsAsAnEnforcer(t *testing.T) {
-	w := coveredWorld(t, istioObject("PeerAuthentication", "shop", "mtls: {mode: STRICT}"), "shop/bare", "shop/excluding")
+	w := coveredFixture(t, istioObject("PeerAuthentication", "shop", "mtls: {mode: STRICT}"), "shop/bare", "shop/excluding")
 	set := w.until("the set", func(s *policy.Set) bool { return s != nil })
 	for _, x := range []struct {
 		pod          string
@@ -175,7 +175,7 @@ func TestOnlyAnEnvoyThatHasThePolicyCountsAsAnEnforcer(t *testing.T) {
 				Consumers: x.consumers, Acknowledged: x.acknowledged,
 			}}
 		})
-		w.mesh.surveys = enforcement.Memo[*survey]{}
+		w.Coverage.surveys = enforcement.Memo[*survey]{}
 		if got := w.covered().Enforcement.String(); !strings.Contains(got, x.want) {
 			t.Errorf("%+v: %s", x, got)
 		}
@@ -183,17 +183,17 @@ func TestOnlyAnEnvoyThatHasThePolicyCountsAsAnEnforcer(t *testing.T) {
 }
 
 func TestAPolicyThatClosesTrafficIsProgrammedOnlyWithAConnectedZtunnel(t *testing.T) {
-	w := coveredWorld(t, istioObject("AuthorizationPolicy", "a", "rules: [{to: [{operation: {methods: [GET]}}]}]"),
+	w := coveredFixture(t, istioObject("AuthorizationPolicy", "a", "rules: [{to: [{operation: {methods: [GET]}}]}]"),
 		"a/ambient")
 	status := w.covered().Status
 	digests := map[uint64]bool{}
 	for want, connected := range []bool{false, true} {
-		w.mesh.proxies.Ztunnel = func(string, string) (bool, bool) { return true, connected }
-		w.mesh.surveys = enforcement.Memo[*survey]{}
-		if got := w.cover([]policy.Status{status})[0].held; got != want {
+		w.Coverage.input.proxies.Ztunnel = func(string, string) (bool, bool) { return true, connected }
+		w.Coverage.surveys = enforcement.Memo[*survey]{}
+		if got := w.Coverage.cover([]policy.Status{status})[0].held; got != want {
 			t.Errorf("connected %t: %d proxies count as having the policy", connected, got)
 		}
-		digests[w.surveyed().digest()] = true
+		digests[w.Coverage.current().digest()] = true
 	}
 	if len(digests) != 2 {
 		t.Error("the condition is not written again when the ztunnel connects")
@@ -201,9 +201,9 @@ func TestAPolicyThatClosesTrafficIsProgrammedOnlyWithAConnectedZtunnel(t *testin
 }
 
 func TestTheConsoleIsToldOfUnprotectedPods(t *testing.T) {
-	w := coveredWorld(t, istioObject("PeerAuthentication", "a", "mtls: {mode: STRICT}"), "a/bare", "a/ambient")
-	w.env.Naming = namedPods{{Cluster: "c", Namespace: "a", Name: "bare"}, {Cluster: "c", Namespace: "a", Name: "ambient"}}
-	resp, err := w.ExportPolicies(context.WithValue(t.Context(), who{}, true),
+	w := coveredFixture(t, istioObject("PeerAuthentication", "a", "mtls: {mode: STRICT}"), "a/bare", "a/ambient")
+	w.sources.pods.naming = namedPods{{Cluster: "c", Namespace: "a", Name: "bare"}, {Cluster: "c", Namespace: "a", Name: "ambient"}}
+	resp, err := w.Admin.ExportPolicies(context.WithValue(t.Context(), who{}, true),
 		&chanceryv1.ExportPoliciesRequest{Query: &chanceryv1.WorkloadQuery{Search: "a/"}})
 	if err != nil || len(resp.Workloads) != 2 {
 		t.Fatalf("%q: %v", resp.GetWorkloads(), err)
@@ -220,8 +220,8 @@ func TestTheConsoleIsToldOfUnprotectedPods(t *testing.T) {
 }
 
 func TestCohortsNameThePodsOfEachShare(t *testing.T) {
-	w := coveredWorld(t, istioObject("AuthorizationPolicy", "shop", ""), "shop/excluding", "shop/bare")
-	resp, err := w.ListPolicies(context.WithValue(t.Context(), who{}, true),
+	w := coveredFixture(t, istioObject("AuthorizationPolicy", "shop", ""), "shop/excluding", "shop/bare")
+	resp, err := w.Admin.ListPolicies(context.WithValue(t.Context(), who{}, true),
 		&chanceryv1.ListPoliciesRequest{WantCohorts: true})
 	var s coveredStatus
 	if err == nil {

@@ -15,19 +15,19 @@ import (
 )
 
 func TestExportSendsOnlyTheRequestedPage(t *testing.T) {
-	w := newWorld(t, &Config{}, map[string]string{"a.yaml": strictMesh})
+	w := newFixture(t, &Config{}, map[string]string{"a.yaml": strictMesh})
 	pod := func(i int) policy.Workload {
 		return policy.Workload{Namespace: "bank", ServiceAccount: "api", Name: fmt.Sprint("api", i)}
 	}
-	w.env.Naming = namedPods{pod(3), pod(9)}
+	w.sources.pods.naming = namedPods{pod(3), pod(9)}
 	w.run()
 	w.until("the set", func(s *policy.Set) bool { return s != nil })
 	for i := range 9 {
-		w.views.All().Share(pod(i))
+		w.attachers.All().Share(pod(i))
 	}
 	admin := context.WithValue(t.Context(), who{}, true)
 	q := &chanceryv1.WorkloadQuery{Search: "bank", Cursor: workloadlist.WorkloadKey("bank/api2", new(pod(2)), nil), Limit: 1}
-	resp, err := w.ExportPolicies(admin, &chanceryv1.ExportPoliciesRequest{Query: q})
+	resp, err := w.Admin.ExportPolicies(admin, &chanceryv1.ExportPoliciesRequest{Query: q})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -39,7 +39,7 @@ func TestExportSendsOnlyTheRequestedPage(t *testing.T) {
 		t.Errorf("the summary is %v; want 3 before, 7 after, 11 pods and no accounts", s)
 	}
 	q.Search = strings.Repeat("a", 1025)
-	if _, err := w.ExportPolicies(admin, &chanceryv1.ExportPoliciesRequest{Query: q}); status.Code(err) != codes.InvalidArgument {
+	if _, err := w.Admin.ExportPolicies(admin, &chanceryv1.ExportPoliciesRequest{Query: q}); status.Code(err) != codes.InvalidArgument {
 		t.Errorf("an oversized search: %v; want InvalidArgument", err)
 	}
 }

@@ -17,16 +17,16 @@ import (
 	"github.com/chancery-project/chancery/policy/manifests"
 )
 
-// place is a fixture with a Watcher on one directory and on one file outside it.
-type place struct {
+// watchedFiles is a fixture with a Watcher on one directory and on one file outside it.
+type watchedFiles struct {
 	t         *testing.T
 	dir, file string
 	w         *Watcher
 	have      map[string]string // contents of the currently loaded files, by base name
 }
 
-func newPlace(t *testing.T) *place {
-	p := &place{t: t, dir: t.TempDir(), file: filepath.Join(t.TempDir(), "one"), have: map[string]string{}}
+func newWatchedFiles(t *testing.T) *watchedFiles {
+	p := &watchedFiles{t: t, dir: t.TempDir(), file: filepath.Join(t.TempDir(), "one"), have: map[string]string{}}
 	p.w = NewWatcher(FilesConfig{
 		Paths: []string{p.dir, p.file}, Logger: slog.New(slog.DiscardHandler),
 		Take: func(file string, data []byte) error {
@@ -41,7 +41,7 @@ func newPlace(t *testing.T) *place {
 	return p
 }
 
-func (p *place) write(name, data string) {
+func (p *watchedFiles) write(name, data string) {
 	p.t.Helper()
 	if name != p.file {
 		name = filepath.Join(p.dir, name)
@@ -51,7 +51,7 @@ func (p *place) write(name, data string) {
 	}
 }
 
-func (p *place) look(told bool, failure string, want ...string) {
+func (p *watchedFiles) look(told bool, failure string, want ...string) {
 	p.t.Helper()
 	if got := p.w.Poll(); got != told {
 		p.t.Errorf("told %t, want %t", got, told)
@@ -70,7 +70,7 @@ func (p *place) look(told bool, failure string, want ...string) {
 }
 
 func TestFollowsFiles(t *testing.T) {
-	p := newPlace(t)
+	p := newWatchedFiles(t)
 	p.write("a.yaml", "1")
 	p.write("b.txt", "no")
 	p.write(".hidden.yaml", "no")
@@ -104,7 +104,7 @@ func TestFollowsFiles(t *testing.T) {
 // TestLastGood checks that a file's last good version stays loaded when the file becomes invalid or too large, or when
 // a configured path disappears.
 func TestLastGood(t *testing.T) {
-	p := newPlace(t)
+	p := newWatchedFiles(t)
 	p.write("a.yaml", "1")
 	p.write(p.file, "x")
 	p.look(true, "", "a.yaml=1", "one=x")
@@ -134,7 +134,7 @@ func TestLastGood(t *testing.T) {
 // TestFailureLastsAsLongAsItsCause checks that a failure is reported for as long as its cause persists, also for a file
 // that is configured directly, and is cleared when the file returns unchanged.
 func TestFailureLastsAsLongAsItsCause(t *testing.T) {
-	p := newPlace(t)
+	p := newWatchedFiles(t)
 	must := func(errs ...error) {
 		t.Helper()
 		if err := errors.Join(errs...); err != nil {
@@ -165,7 +165,7 @@ func TestFailureLastsAsLongAsItsCause(t *testing.T) {
 // TestSwappedDirectories checks that the watcher detects the symlink swap that updates a ConfigMap volume, even if file
 // sizes and modification times stay the same.
 func TestSwappedDirectories(t *testing.T) {
-	p := newPlace(t)
+	p := newWatchedFiles(t)
 	p.write(p.file, "x")
 	at := time.Now().Add(-time.Hour)
 	for _, v := range []string{"1", "2"} {
@@ -194,7 +194,7 @@ func TestSwappedDirectories(t *testing.T) {
 // TestSaysWhatCounts checks that the log states the effect of an invalid file: at startup no policy file takes effect;
 // later, the file's last good version stays in effect, or the file is ignored if it has none.
 func TestSaysWhatCounts(t *testing.T) {
-	p := newPlace(t)
+	p := newWatchedFiles(t)
 	var log bytes.Buffer
 	p.w.config.Logger = slog.New(slog.NewTextHandler(&log, nil))
 	said := func(want string) {
@@ -220,7 +220,7 @@ func TestSaysWhatCounts(t *testing.T) {
 // TestKustomizeDirectory checks that the watcher passes on built objects, follows inputs outside its paths, and keeps
 // the last good build.
 func TestKustomizeDirectory(t *testing.T) {
-	p := newPlace(t)
+	p := newWatchedFiles(t)
 	base, err := filepath.Rel(p.dir, t.TempDir())
 	if err != nil {
 		t.Fatal(err)

@@ -20,7 +20,7 @@ import (
 
 func TestObjectsThatAreNotEnforcedAreListed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, &Config{}, map[string]string{"a.yaml": `
+		w := newFixture(t, &Config{}, map[string]string{"a.yaml": `
 --- {apiVersion: policy.linkerd.io/v1alpha1, kind: EgressNetwork, metadata: {name: a}}
 --- {apiVersion: networking.istio.io/v1, kind: DestinationRule, metadata: {name: b}}
 --- {type: Mesh, name: c}
@@ -32,7 +32,7 @@ func TestObjectsThatAreNotEnforcedAreListed(t *testing.T) {
 			t.Helper()
 			time.Sleep(time.Minute)
 			synctest.Wait()
-			resp, err := w.ListPolicies(context.WithValue(t.Context(), who{}, true), &chanceryv1.ListPoliciesRequest{})
+			resp, err := w.Admin.ListPolicies(context.WithValue(t.Context(), who{}, true), &chanceryv1.ListPoliciesRequest{})
 			if err != nil || len(resp.GetTrouble()) > 0 || !slices.EqualFunc(resp.GetWarnings(), want, strings.Contains) {
 				t.Errorf("got %v, %v; want the warnings %q", resp, err, want)
 			}
@@ -77,12 +77,12 @@ func TestAnInvalidObjectThatRestrictsNothingClosesNothing(t *testing.T) {
 		{"AuthorizationPolicy", "no", "action: DENY, rules: [{}]", true},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			w := newWorld(t, &Config{}, map[string]string{"a.yaml": fmt.Sprintf(`{apiVersion: security.istio.io/v1, kind: %s,
+			w := newFixture(t, &Config{}, map[string]string{"a.yaml": fmt.Sprintf(`{apiVersion: security.istio.io/v1, kind: %s,
   metadata: {name: a, namespace: istio-system, annotations: {istio.io/dry-run: %q}}, spec: {%s}}`, c.kind, c.dryRun, c.spec)})
 			w.run()
 			set := w.until("a set", func(s *policy.Set) bool { return s != nil })
 			all, _ := w.list()
-			if len(set.Authorizations) > 0 != c.closes || all[0].Ignored == c.closes || w.Status().Invalid != 1 {
+			if len(set.Authorizations) > 0 != c.closes || all[0].Ignored == c.closes || w.Health.Status().Invalid != 1 {
 				t.Errorf("%+v: the set has %d policies, and the status is %+v", c, len(set.Authorizations), all)
 			}
 		})
@@ -96,19 +96,19 @@ func TestWhatHasNoEffectIsAFinding(t *testing.T) {
 		if err := os.WriteFile(meshConfig, []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		w := newWorld(t, &Config{MeshConfig: meshConfig}, map[string]string{
+		w := newFixture(t, &Config{MeshConfig: meshConfig}, map[string]string{
 			"kustomization.yaml": "resources: [a.yaml]", "renovate.json": "{}",
 			"forgotten.yaml": authorization("shop", "b", "DENY", "td/x"), "a.yaml": `
 --- {apiVersion: networking.istio.io/v1, kind: Sidecar, metadata: {name: a}}
 --- {apiVersion: telemetry.istio.io/v1, kind: Telemetry, metadata: {name: a}}`,
 		})
-		w.env.MeshFiles = FileSources{Proxies: true, Passthrough: true}
+		w.reopen(func(env *Env) { env.MeshFiles = FileSources{Proxies: true, Passthrough: true} })
 		w.run()
 		expect := func(want ...string) {
 			t.Helper()
 			time.Sleep(time.Minute)
 			synctest.Wait()
-			got, _ := w.Controller.Ignored()
+			got, _ := w.Health.Ignored()
 			if slices.Sort(got); !slices.EqualFunc(got, want, strings.Contains) {
 				t.Errorf("got %q; want %q", got, want)
 			}
@@ -117,8 +117,8 @@ func TestWhatHasNoEffectIsAFinding(t *testing.T) {
 		w.write("kustomization.yaml", "resources: [a.yaml, forgotten.yaml]")
 		expect("outboundTrafficPolicy", "Sidecar a")
 		sent, _ := w.until("a set", func(s *policy.Set) bool { return s != nil }).Encode()
-		if !w.views.Mesh().TLS.Only13() || bytes.Contains(sent, []byte(`"tls"`)) {
-			t.Errorf("the mesh has %+v, and released agents must accept %s", w.views.Mesh().TLS, sent)
+		if !w.attachers.Mesh().TLS.Only13() || bytes.Contains(sent, []byte(`"tls"`)) {
+			t.Errorf("the mesh has %+v, and released agents must accept %s", w.attachers.Mesh().TLS, sent)
 		}
 	})
 }

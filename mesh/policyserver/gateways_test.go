@@ -46,12 +46,16 @@ func TestGapsAtAGateway(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			w := newWorld(t, &Config{}, map[string]string{"a.yaml": x.manifest})
+			w := newFixture(t, &Config{}, map[string]string{"a.yaml": x.manifest})
 			watch := podwatch.New(podwatch.Config{Logger: slog.New(slog.DiscardHandler)})
-			w.Controller.Observe(Surroundings{
+			w.Coverage.Observe(Surroundings{
 				Pods: map[string]*podwatch.Watch{"c": watch},
-				OpaquePorts: func(_, _, pod string) map[uint16]bool {
-					return map[uint16]bool{8443: pod == "p", 9000: false}
+				NonHTTPPorts: func(_, _, pod string) map[uint16]policy.Protocol {
+					ports := map[uint16]policy.Protocol{8443: policy.ProtocolOpaque, 9000: policy.ProtocolOpaque}
+					if pod == "p" {
+						ports[8443] = policy.ProtocolTLS
+					}
+					return ports
 				},
 			})
 			all, err := labels.ConvertSelectorToLabelsMap(x.labels + ",chancery.dev/capture=node")
@@ -64,8 +68,8 @@ func TestGapsAtAGateway(t *testing.T) {
 			}))
 			w.run()
 			w.until("the first set", func(s *policy.Set) bool { return s != nil })
-			open, closed := w.Controller.Gaps()
-			notices := w.Controller.Notifier()("c", "a", "p")
+			open, closed := w.Coverage.Gaps()
+			notices := w.Coverage.Notifier()("c", "a", "p")
 			has := func(got []string, want string) bool {
 				return (len(got) == 0) == (want == "") && strings.Contains(fmt.Sprint(got), want)
 			}

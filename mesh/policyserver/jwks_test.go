@@ -40,7 +40,7 @@ func TestKeysOverRestarts(t *testing.T) {
 		return &Config{JWKS: JWKSConfig{AllowHTTP: true, AllowNetworks: []string{"127.0.0.0/8"}}}
 	}
 	files := map[string]string{"a.yaml": tokens(server.URL)}
-	first := newWorld(t, config(), files)
+	first := newFixture(t, config(), files)
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 1)
 	go func() { done <- first.Run(ctx) }()
@@ -56,9 +56,9 @@ func TestKeysOverRestarts(t *testing.T) {
 		t.Errorf("%v, %v", info.Mode(), err)
 	}
 	first.write("a.yaml", strings.Replace(tokens(server.URL), "issuer:", "issuers:", 1))
-	for deadline := time.Now().Add(30 * time.Second); first.Status().Invalid != 1; time.Sleep(10 * time.Millisecond) {
+	for deadline := time.Now().Add(30 * time.Second); first.Health.Status().Invalid != 1; time.Sleep(10 * time.Millisecond) {
 		if time.Now().After(deadline) {
-			t.Fatal(first.Status())
+			t.Fatal(first.Health.Status())
 		}
 	}
 	if set, _, _ := first.sub.Set(); !keyed(set) {
@@ -70,12 +70,12 @@ func TestKeysOverRestarts(t *testing.T) {
 	}
 	server.Close()
 
-	second := newWorld(t, config(), files, first.env.KeysFile)
+	second := newFixture(t, config(), files, first.env.KeysFile)
 	second.run()
 	if set := second.until("the set", func(s *policy.Set) bool { return s != nil }); !keyed(set) {
 		t.Errorf("the first set that is told after a restart has no keys: %+v", set.Requests[0])
 	}
-	for _, s := range second.views.All().Statuses(nil) {
+	for _, s := range second.attachers.All().Statuses(nil) {
 		if !s.Accepted {
 			t.Errorf("%+v", s)
 		}
@@ -86,10 +86,10 @@ func TestKeysOverRestarts(t *testing.T) {
 func TestKeysThatFailAreTold(t *testing.T) {
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusBadGateway) }))
 	defer server.Close()
-	w := newWorld(t, &Config{JWKS: JWKSConfig{AllowHTTP: true, AllowNetworks: []string{"127.0.0.0/8"}}}, map[string]string{"a.yaml": tokens(server.URL)})
+	w := newFixture(t, &Config{JWKS: JWKSConfig{AllowHTTP: true, AllowNetworks: []string{"127.0.0.0/8"}}}, map[string]string{"a.yaml": tokens(server.URL)})
 	w.run()
 	for deadline := time.Now().Add(30 * time.Second); ; time.Sleep(10 * time.Millisecond) {
-		all := w.views.All().Statuses(nil)
+		all := w.attachers.All().Statuses(nil)
 		if len(all) == 1 && slices.ContainsFunc(all[0].Warnings, func(p policy.Problem) bool {
 			return p.Field == "spec.jwtRules[0].jwksUri" && strings.Contains(p.Message, "HTTP status 502")
 		}) {
@@ -106,14 +106,14 @@ func TestKeysThatFailAreTold(t *testing.T) {
 func TestKeysOnABadDisk(t *testing.T) {
 	dir := t.TempDir()
 	file := filepath.Join(dir, "keys.json")
-	w := newWorld(t, &Config{}, nil, file)
+	w := newFixture(t, &Config{}, nil, file)
 	const former = `{"former": true}`
 	failures := 0
 	for n := 0; ; n++ {
 		if err := os.WriteFile(file, []byte(former), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		w.stored = ""
+		w.sources.keys.stored = ""
 		steps := 0
 		remove := durable.Inject(dir, func(s durable.Step, do func(int) error) error {
 			if steps++; steps == n+1 {
@@ -121,7 +121,7 @@ func TestKeysOnABadDisk(t *testing.T) {
 			}
 			return do(-1)
 		})
-		err := w.storeKeys()
+		err := w.sources.keys.store()
 		remove()
 		data, readErr := os.ReadFile(file)
 		if readErr != nil {
@@ -138,10 +138,10 @@ func TestKeysOnABadDisk(t *testing.T) {
 		}
 		if err != nil {
 			failures++
-			if w.stored != "" {
+			if w.sources.keys.stored != "" {
 				t.Errorf("step %d: it counts as stored", n)
 			}
-			if err := w.storeKeys(); err != nil {
+			if err := w.sources.keys.store(); err != nil {
 				t.Errorf("step %d: %v, with the disk well again", n, err)
 			}
 		}
@@ -164,15 +164,15 @@ func TestNewKeysOfAnInvalidObject(t *testing.T) {
 	}))
 	defer server.Close()
 	good := strings.Replace(tokens(server.URL), "spec: {", "spec: {selector: {matchLabels: {app: web}}, ", 1)
-	w := newWorld(t, &Config{JWKS: JWKSConfig{AllowHTTP: true, AllowNetworks: []string{"127.0.0.0/8"}}}, map[string]string{"a.yaml": good})
+	w := newFixture(t, &Config{JWKS: JWKSConfig{AllowHTTP: true, AllowNetworks: []string{"127.0.0.0/8"}}}, map[string]string{"a.yaml": good})
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 1)
-	go func() { done <- w.followFiles(ctx) }()
+	go func() { done <- w.sources.files.run(ctx) }()
 	w.until("the object without keys", func(s *policy.Set) bool { return s != nil && len(s.Requests) == 1 && !keyed(s) })
 	w.write("a.yaml", strings.NewReplacer("issuer:", "issuers:", "app: web", "app: other").Replace(good))
-	for deadline := time.Now().Add(30 * time.Second); w.Status().Invalid != 1; time.Sleep(10 * time.Millisecond) {
+	for deadline := time.Now().Add(30 * time.Second); w.Health.Status().Invalid != 1; time.Sleep(10 * time.Millisecond) {
 		if time.Now().After(deadline) {
-			t.Fatal(w.Status())
+			t.Fatal(w.Health.Status())
 		}
 	}
 	cancel()

@@ -20,10 +20,10 @@ func denyingWhen(name, key, values string) string {
 
 func TestDenialsFollowAMigrationAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, &Config{}, map[string]string{"p.yaml": denyingWhen("a", "source.principal", "td/ns/a/*") +
+		w := newFixture(t, &Config{}, map[string]string{"p.yaml": denyingWhen("a", "source.principal", "td/ns/a/*") +
 			denyingWhen("b", "request.auth.claims[sub]", "'spiffe://td/job', '*//td/cron'")})
 		var adopted notify.Signal
-		w.env.Authority = signaling{w.env.Authority, &adopted}
+		w.reopen(func(env *Env) { env.Authority = signaling{env.Authority, &adopted} })
 		w.run()
 		w.until("the first set", func(s *policy.Set) bool { return s != nil })
 		w.doc.Store(&document.Document{Version: 2, Domains: map[string]*document.DomainState{"td": {
@@ -77,18 +77,18 @@ func TestMigrationBreaks(t *testing.T) {
 		large: "namespace shop would exceed",
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			w := newWorld(t, &Config{}, map[string]string{"p.yaml": text})
+			w := newFixture(t, &Config{}, map[string]string{"p.yaml": text})
 			to := domain(t, "new.test")
-			if got := fmt.Sprint(w.Controller.MigrationBreaks(to)); !strings.Contains(got, "cannot be checked") {
+			if got := fmt.Sprint(w.Migration.Breaks(to)); !strings.Contains(got, "cannot be checked") {
 				t.Errorf("before the files are read: %s", got)
 			}
 			w.run()
 			w.until("the first set", func(s *policy.Set) bool { return s != nil })
 			synctest.Wait()
-			if errs := w.views.Objects()[0].Errors; errs != nil {
+			if errs := w.attachers.Objects()[0].Errors; errs != nil {
 				t.Fatal(errs)
 			}
-			got := strings.Join(w.Controller.MigrationBreaks(to), "\n")
+			got := strings.Join(w.Migration.Breaks(to), "\n")
 			if !strings.Contains(got, want) || (want == "" && got != "") {
 				t.Errorf("%.300s: got %q, want %q", text, got, want)
 			}

@@ -42,8 +42,7 @@ func isClosed(set *policy.Set) bool {
 
 func TestQuotaCountsObjectsPerNamespace(t *testing.T) {
 	a := attach.New(policy.Mesh{})
-	in := newIntake(percluster.Of(a), fetch.New(fetch.Config{}))
-	in.limit(defaultRoot, slog.New(slog.DiscardHandler))
+	in := newIntake(percluster.Of(a), fetch.New(fetch.Config{}), defaultRoot, slog.New(slog.DiscardHandler))
 	closed := func(namespace string) bool {
 		set, _, _ := a.Subscribe(policy.Workload{Namespace: namespace}).Set()
 		return isClosed(set)
@@ -97,8 +96,7 @@ func TestClosureDoesNotDependOnOrder(t *testing.T) {
 	for seed := range uint64(20) {
 		random := rand.New(rand.NewPCG(seed, 0))
 		a := attach.New(policy.Mesh{})
-		in := newIntake(percluster.Of(a), fetch.New(fetch.Config{}))
-		in.limit(defaultRoot, slog.New(slog.DiscardHandler))
+		in := newIntake(percluster.Of(a), fetch.New(fetch.Config{}), defaultRoot, slog.New(slog.DiscardHandler))
 		in.quotas.used.Limit.Count = limit
 		in.quotas.wanted.Limit.Count = limit
 		tenant := a.Subscribe(policy.Workload{Namespace: "tenant"})
@@ -139,11 +137,11 @@ func TestLargestNamespaceGivesWayInTheFileOfValidVersions(t *testing.T) {
 	}
 }
 
-func (w *world) eventually(what string, ok func() bool) {
+func (w *fixture) eventually(what string, ok func() bool) {
 	w.t.Helper()
 	for deadline := time.Now().Add(wait.Limit); !ok(); time.Sleep(20 * time.Millisecond) {
 		if time.Now().After(deadline) {
-			w.t.Fatalf("timed out: %s; trouble is %q", what, w.failures(0))
+			w.t.Fatalf("timed out: %s; trouble is %q", what, w.sources.failures(0))
 		}
 	}
 }
@@ -158,7 +156,7 @@ func TestClustersNamespaceDefaultsAndQuota(t *testing.T) {
 		{APIGroups: []string{""}, Verbs: []string{"list", "watch"}, Resources: []string{"namespaces"}},
 	}
 	c.allow(2)
-	w := newWorldOf(t, &Config{Clusters: []ClusterConfig{{Name: "east"}}},
+	w := newFixtureOf(t, &Config{Clusters: []ClusterConfig{{Name: "east"}}},
 		[]clusters.Config{{Name: "east", Kubeconfig: c.kubeconfig}})
 	env := w.env
 	env.Linkerd = new(linkerd.Defaults())
@@ -166,8 +164,8 @@ func TestClustersNamespaceDefaultsAndQuota(t *testing.T) {
 	var err error
 	w.Controller, err = w.settings.Open(env)
 	c.must(err)
-	w.sub = w.views.All().Subscribe(policy.Workload{Namespace: "shop"})
-	troubled := func(text string) bool { return strings.Contains(strings.Join(w.failures(0), "\n"), text) }
+	w.sub = w.attachers.All().Subscribe(policy.Workload{Namespace: "shop"})
+	troubled := func(text string) bool { return strings.Contains(strings.Join(w.sources.failures(0), "\n"), text) }
 	shop := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{
 		Name: "shop", Annotations: map[string]string{"config.linkerd.io/default-inbound-policy": "deny"},
 	}}
@@ -203,7 +201,7 @@ func TestClustersNamespaceDefaultsAndQuota(t *testing.T) {
 	})
 	c.must(objects.Delete(t.Context(), "first", metav1.DeleteOptions{}))
 	w.until("the namespace is open", func(s *policy.Set) bool { return !isClosed(s) })
-	if all := w.views.All().Objects(); len(all) != 1 || all[0].Ref.Name != "second" {
+	if all := w.attachers.All().Objects(); len(all) != 1 || all[0].Ref.Name != "second" {
 		t.Errorf("%d objects are kept; want the refused one", len(all))
 	}
 }

@@ -95,7 +95,7 @@ func (c *testCluster) allow(rules int) {
 func TestPermissions(t *testing.T) {
 	c := newCluster(t)
 	authzs := c.dynamic.Resource(schema.GroupVersionResource{Group: "security.istio.io", Version: "v1", Resource: "authorizationpolicies"}).Namespace("default")
-	w := newWorldOf(t, &Config{Clusters: []ClusterConfig{{Name: "east"}}}, []clusters.Config{{Name: "east", Kubeconfig: c.kubeconfig}})
+	w := newFixtureOf(t, &Config{Clusters: []ClusterConfig{{Name: "east"}}}, []clusters.Config{{Name: "east", Kubeconfig: c.kubeconfig}})
 	w.run()
 	until := func(what string, ok func() (string, bool)) {
 		t.Helper()
@@ -110,8 +110,8 @@ func TestPermissions(t *testing.T) {
 		}
 	}
 	until("it is said what cannot be read", func() (string, bool) {
-		all := strings.Join(w.failures(0), "\n")
-		return all, strings.Count(all, "forbidden") == 3 && strings.Contains(all, "needs get, list and watch") && w.Status().Unread
+		all := strings.Join(w.sources.failures(0), "\n")
+		return all, strings.Count(all, "forbidden") == 3 && strings.Contains(all, "needs get, list and watch") && w.Health.Status().Unread
 	})
 	if set, _, _ := w.sub.Set(); set != nil {
 		t.Errorf("%+v is told", set)
@@ -130,7 +130,7 @@ func TestPermissions(t *testing.T) {
 		return "", set != nil && len(set.Authorizations) == 1
 	})
 	until("it is said that statuses are not written", func() (string, bool) {
-		got := w.unwritten(0)
+		got := w.Health.unwritten(0)
 		return got, strings.Contains(got, "cluster east") && strings.Contains(got, "patch on authorizationpolicies/status")
 	})
 	c.allow(2)
@@ -138,6 +138,6 @@ func TestPermissions(t *testing.T) {
 		got, err := authzs.Get(t.Context(), "web", metav1.GetOptions{})
 		c.must(err)
 		list, _, _ := unstructured.NestedSlice(got.Object, "status", "conditions")
-		return w.unwritten(0), len(list) == 3 && w.unwritten(0) == ""
+		return w.Health.unwritten(0), len(list) == 3 && w.Health.unwritten(0) == ""
 	})
 }

@@ -52,7 +52,7 @@ func TestPoliciesForAServiceNeedAWaypointThatNobodyCanAvoid(t *testing.T) {
 			cart := registry.Name{Namespace: "a", Name: "cart"}
 			pods := registry.Name{Namespace: "a", Name: "pods:wp"}
 			forPods := strings.HasPrefix(c.name, "for pods")
-			w := surroundedWorld(t, c.manifests, strings.Fields(c.pods), Surroundings{
+			w := surroundedFixture(t, c.manifests, strings.Fields(c.pods), Surroundings{
 				WaypointsOf: func(_ string, service registry.Name) []string {
 					return map[bool][]string{true: {"wp"}}[(service == cart || service == pods) && c.pods == both]
 				},
@@ -63,7 +63,7 @@ func TestPoliciesForAServiceNeedAWaypointThatNobodyCanAvoid(t *testing.T) {
 					return []registry.Backend{{Service: cart, Pod: "ambient", Port: 8080}}
 				},
 			})
-			open, closed := w.Controller.Gaps()
+			open, closed := w.Coverage.Gaps()
 			if got := fmt.Sprint(open, closed); !strings.Contains(got, c.want) || (c.want == "" && got != "[] []") {
 				t.Errorf("got %s, want %q", got, c.want)
 			}

@@ -14,7 +14,7 @@ func TestOnlyListedWaypointsReadOtherNamespaces(t *testing.T) {
 		{ServiceAccount: "shop/listed", Namespaces: []string{"bank"}},
 		{ServiceAccount: "shop/elsewhere", Namespaces: []string{"post"}},
 	}
-	w := newWorld(t, &Config{Waypoints: listed}, map[string]string{"p.yaml": `
+	w := newFixture(t, &Config{Waypoints: listed}, map[string]string{"p.yaml": `
 apiVersion: security.istio.io/v1
 kind: AuthorizationPolicy
 metadata: {name: ledger, namespace: bank}

@@ -44,12 +44,12 @@ func TestInvariant13NoClusterChangesAnothersDestinations(t *testing.T) {
 	expect := func(cluster, want string) []byte {
 		t.Helper()
 		process.Eventually(t, process.Timeout, want, func() error {
-			if got := describe(c.viewOf(cluster), mesh.Client{Cluster: cluster}); got != want {
+			if got := describe(c.Publishers.of(cluster).table, mesh.Client{Cluster: cluster}); got != want {
 				return fmt.Errorf("%s has %q", cluster, got)
 			}
 			return nil
 		})
-		data, _ := c.ClusterResources()(cluster, false).Get("shop/cart")
+		data, _ := c.Publishers.ClusterResources()(cluster, false).Get("shop/cart")
 		return data
 	}
 	const own = "80/http 10.1.0.1:8080 10.1.0.2:8080,mtls,unready"
@@ -65,8 +65,8 @@ func TestInvariant13NoClusterChangesAnothersDestinations(t *testing.T) {
 `)
 	expect("east", "80/tcpDISABLE 81/tcpDISABLE")
 	set("west", cartService+cartPod+"{apiVersion: v1, kind: Service, metadata: {name: other}, spec: {clusterIP: 10.96.0.8}}")
-	process.Eventually(t, process.Timeout, "west's view has caught up", func() error {
-		if !c.viewOf("west").table.Has("shop/other") {
+	process.Eventually(t, process.Timeout, "west's table has caught up", func() error {
+		if !c.Publishers.of("west").table.Has("shop/other") {
 			return errors.New("it lacks the new Service")
 		}
 		return nil

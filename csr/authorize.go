@@ -5,6 +5,8 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca"
+	"github.com/chancery-project/chancery/csr/signing"
+	"github.com/chancery-project/chancery/trust"
 )
 
 // certRequest is one certificate request, from any API.
@@ -25,74 +27,79 @@ type certRequest struct {
 	invalid      *Denial   // set if this request could not be decoded; the rest of its batch goes on
 }
 
-// order is an authorized request, ready for package ca.
+// order is an authorized request: who gets a certificate, and what goes into it.
 type order struct {
 	grant
-	issuer  *ca.Issuer
-	profile *ca.Profile
-	request ca.Request
+	signing.ByProfile
+}
+
+// authorizer turns the requests of authenticated callers into orders. It is safe for concurrent use.
+type authorizer struct {
+	grantor  *grantor
+	validity *validity
+	issuers  *issuerSource
+	clusters clusterSet
+	outcomes *outcomeLog
+
+	aliases        []trust.Domain
+	profile        *ca.Profile
+	machineProfile *ca.Profile // for machines, and for the registrations of pods
+	names          Names       // may be nil
+	derivesNames   func() bool // may be nil
 }
 
 // authorize checks a request and its CSR, and returns what to sign. The caller holds an admission slot.
-func (s *Service) authorize(ctx context.Context, call *IssuerCall, c caller, r certRequest) (o order, d *Denial) {
-	o.grant, d = s.identity(ctx, call, c, r)
+func (a *authorizer) authorize(ctx context.Context, call *IssuerCall, c caller, r certRequest) (o order, d *Denial) {
+	o.grant, d = a.grantor.identity(ctx, call, c, r)
 	if d != nil {
 		return order{}, d
 	}
-	if d := s.stillAllowed(o.id, c); d != nil {
+	if d := a.validity.stillAllowed(o.id, c); d != nil {
 		return o, d
 	}
-	if d := s.chooseIssuer(ctx, call, r, &o.grant); d != nil {
+	if d := a.issuers.chooseIssuer(ctx, call, r, &o.grant); d != nil {
 		return o, d
 	}
-	lifetime, d := s.addChoices(ctx, c, r, &o.grant)
+	lifetime, d := a.addChoices(ctx, c, r, &o.grant)
 	if d != nil {
 		return o, d
 	}
 
-	o.profile = s.profile
-	o.request = ca.Request{ID: o.id, TTL: lifetime, Attestation: o.att, Requester: c.requester()}
-	o.request.DeriveName = s.derivesNames != nil && s.derivesNames()
+	o.Profile = a.profile
+	o.Request = ca.Request{ID: o.id, TTL: lifetime, Attestation: o.att, Requester: c.requester()}
+	o.Request.DeriveName = a.derivesNames != nil && a.derivesNames()
 	if r.trial {
-		o.request.TTL = min(s.profile.Lifetime(lifetime), trialTTL)
+		o.Request.TTL = min(a.profile.Lifetime(lifetime), trialTTL)
 		// Only a trial certificate may come from an issuer before every client has its root. An auditor must be able to
 		// recognize one.
-		o.request.Requester.Method += " (trial)"
+		o.Request.Requester.Method += " (trial)"
 	}
-	// A registration, of a machine or of a pod, may grant an ID that is not a service account's.
+	// A registration, of a machine or of a pod, may grant an ID that is not a service account'a.
 	if c.Machine != "" || !o.account.IsZero() {
-		o.profile = s.machineProfile
+		o.Profile = a.machineProfile
 	}
 	if !o.account.IsZero() { // so that a revocation of the account finds the certificate
-		o.request.Requester.User = o.account.Path()
+		o.Request.Requester.User = o.account.Path()
 	}
-	if d := s.addKeyAndNames(call, c, r, &o); d != nil {
-		return o, d
-	}
-
-	var err error
-	o.issuer, err = s.reserve(ctx, o.by.Issuer(), o.request.TTL)
-	if err != nil {
-		return o, notReady(err)
-	}
-	return o, nil
+	d = a.addKeyAndNames(call, c, r, &o)
+	return o, d
 }
 
 // addKeyAndNames verifies the CSR, and gives the order its public key. The names never come from the CSR.
-func (s *Service) addKeyAndNames(call *IssuerCall, c caller, r certRequest, o *order) *Denial {
+func (a *authorizer) addKeyAndNames(call *IssuerCall, c caller, r certRequest, o *order) *Denial {
 	if l := r.linkerd; l != nil {
-		o.profile = l.profile
-		o.request.DNSIdentity = l.name
-		o.request.PublicKey = l.csr.PublicKey
+		o.Profile = l.profile
+		o.Request.DNSIdentity = l.name
+		o.Request.PublicKey = l.csr.PublicKey
 		return checkPossession(l.csr)
 	}
-	key, d := parseCSR(r.csr, o.id, func(name string) bool { return call.Denotes(name, o.id, s.aliases) })
+	key, d := parseCSR(r.csr, o.id, func(name string) bool { return call.Denotes(name, o.id, a.aliases) })
 	if d != nil {
 		return d
 	}
-	o.request.PublicKey = key
+	o.Request.PublicKey = key
 	if d := o.checkKeyType(r.keyTypes); d != nil {
 		return d
 	}
-	return s.addNames(c, o)
+	return a.addNames(c, o)
 }

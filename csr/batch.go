@@ -5,24 +5,21 @@ import (
 	"context"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc/codes"
 
-	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/csr/admission"
+	"github.com/chancery-project/chancery/csr/signing"
 	"github.com/chancery-project/chancery/sync/hub"
 )
 
-// maxSigners is how many signatures of a batch an external key makes at once, if admission slots are free.
-const maxSigners = 8
-
-// batch paces the requests of one call, which share an admission slot and a deadline.
+// batch paces the requests of one call, which share an admission slot and a deadline. It implements
+// signing.Pacer.
 type batch struct {
-	*Service
-	issuers *IssuerCall // nil if the server has no issuer
-	caller  caller
+	admitter *admitter
+	issuers  *IssuerCall // nil if the server has no issuer
+	caller   caller
 
 	reissue *hub.ReissueCall // not nil if the server asked for these renewals
 	several bool             // the call has more than one request
@@ -40,7 +37,7 @@ func (b *batch) admit(ctx context.Context, requests []certRequest) (results []re
 		b.cutoff = end.Add(-time.Until(end) / 10)
 	}
 	results = make([]result, len(requests))
-	entry := b.admissionRequest(b.caller)
+	entry := b.admitter.admissionRequest(b.caller)
 	var expiries []time.Time // of the requests within the limits
 	for i := range requests {
 		r := &results[i]
@@ -56,7 +53,7 @@ func (b *batch) admit(ctx context.Context, requests []certRequest) (results []re
 	}
 	entry.Expiry = slices.MinFunc(expiries, time.Time.Compare)
 	b.urgent = entry.Urgent()
-	if d := notAdmitted(b.admission.Enter(ctx, entry)); d != nil {
+	if d := notAdmitted(b.admitter.admission.Enter(ctx, entry)); d != nil {
 		denyAll(undenied(results), d)
 		return results, false
 	}
@@ -70,7 +67,7 @@ func (b *batch) checkRate(ctx context.Context, r *certRequest, entry admission.R
 	if d := cmp.Or(r.invalid, notAdmitted(ctx.Err())); d != nil {
 		return d, none
 	}
-	if refused, scope := b.admission.Allow(entry, b.reissue != nil); refused != nil {
+	if refused, scope := b.admitter.admission.Allow(entry, b.reissue != nil); refused != nil {
 		return busy(refused.RetryAfter, refused.Detail), scope
 	}
 	return nil, none
@@ -83,7 +80,7 @@ func (b *batch) proceed(ctx context.Context, n int) *Denial {
 		return nil
 	}
 	if !b.urgent {
-		b.admission.Yield()
+		b.admitter.admission.Yield()
 	}
 	late := !b.cutoff.IsZero() && time.Now().After(b.cutoff)
 	if late || ctx.Err() != nil {
@@ -92,56 +89,29 @@ func (b *batch) proceed(ctx context.Context, n int) *Denial {
 	return nil
 }
 
-// signature is a certificate, or why it was not signed.
-type signature struct {
-	cert   *ca.Certificate
-	denial *Denial
-}
-
-// errUnsigned is the result of a request whose signing panicked.
-var errUnsigned = &Denial{Code: codes.Internal, Reason: ReasonInternal, Detail: "signing did not finish"}
-
-// signAll redeems the token of each request. With a key in another process or device, most of the time is spent
-// waiting. So helpers sign concurrently, each with an admission slot of its own.
-func (b *batch) signAll(ctx context.Context, linted []*result, tokens []*ca.Token) []signature {
-	signed := slices.Repeat([]signature{{denial: errUnsigned}}, len(linted))
-	var next atomic.Int64
-	work := func() {
-		for n := int(next.Add(1)) - 1; n < len(linted); n = int(next.Add(1)) - 1 {
-			signed[n] = b.sign(ctx, n, &linted[n].order, tokens[n])
-		}
-	}
-	var helpers sync.WaitGroup
-	defer helpers.Wait()
-	for n := 1; n < min(len(linted), maxSigners) && !linted[n].order.issuer.SignsInProcess(); n++ {
-		if !b.admission.TryEnter() {
-			break
-		}
-		helpers.Go(func() {
-			defer b.admission.Release()
-			defer b.recovered("Issue", new(error))
-			work()
-		})
-	}
-	work()
-	return signed
-}
-
-// sign redeems the token of the nth order, or abandons it.
-func (b *batch) sign(ctx context.Context, n int, o *order, token *ca.Token) signature {
+// Confirm withdraws the nth order of the batch if there is no time left for it, or if it is no longer allowed.
+func (b *batch) Confirm(ctx context.Context, n int, o *signing.Order) *signing.Withdrawal {
 	d := b.proceed(ctx, n)
 	if d == nil && b.several { // the other requests have taken time since the first check
-		d = b.stillAllowed(o.id, b.caller)
+		d = b.admitter.validity.stillAllowed(o.ID, b.caller)
 	}
-	if d != nil {
-		token.Abandon(d.Reason, d.Detail)
-		return signature{denial: d}
+	if d == nil {
+		return nil
 	}
-	cert, err := o.issuer.Issue(ctx, token)
-	if err != nil {
-		return signature{denial: refusal(err)}
+	return &signing.Withdrawal{Reason: d.Reason, Detail: d.Detail, Cause: d}
+}
+
+// Go starts a helper that signs for the batch, if a further admission slot is free.
+func (b *batch) Go(helpers *sync.WaitGroup, work func()) bool {
+	if !b.admitter.admission.TryEnter() {
+		return false
 	}
-	return signature{cert: cert}
+	helpers.Go(func() {
+		defer b.admitter.release()
+		defer b.admitter.panics.recovered("Issue", new(error))
+		work()
+	})
+	return true
 }
 
 // beginReissue sets b.reissue if the call is part of a re-issue, in which the server tells its agents in turn to
@@ -149,7 +119,7 @@ func (b *batch) sign(ctx context.Context, n int, o *order, token *ca.Token) sign
 func (b *batch) beginReissue(requests []certRequest) {
 	renews := func(r certRequest) bool { return r.api == apiNative && !r.expiry.IsZero() }
 	if slices.ContainsFunc(requests, renews) {
-		b.reissue = b.agents.BeginReissue(b.caller.ID.String(), b.caller.location())
+		b.reissue = b.admitter.agents.BeginReissue(b.caller.ID.String(), b.caller.location())
 	}
 }
 
@@ -164,7 +134,8 @@ func (b *batch) endReissue(results []result) {
 	answered := 0
 	overloaded := false
 	for _, r := range results {
-		ownLimit := r.limit == admission.NodeScope || (r.limit == admission.IdentityScope && !b.isNodeAgent(b.caller))
+		ownLimit := r.limit == admission.NodeScope ||
+			(r.limit == admission.IdentityScope && !b.admitter.clusters.isNodeAgent(b.caller))
 		switch {
 		case r.awaitsKey(): // the agent keeps its turn
 		case r.denial == nil || r.denial.Code != codes.ResourceExhausted || ownLimit:

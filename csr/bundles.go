@@ -2,7 +2,6 @@ package csr
 
 import (
 	"bytes"
-	"errors"
 	"fmt"
 	"sync/atomic"
 
@@ -36,7 +35,7 @@ type BundleSource interface {
 	KeyHistory() []byte
 }
 
-// Bundles signs bundles with the bundle key. Its methods are safe for concurrent use. A nil *Bundles signs nothing.
+// Bundles signs bundles with the bundle key. Its methods are safe for concurrent use.
 type Bundles struct {
 	source BundleSource
 	// last is reused while the bundle, the key and the key's history are unchanged.
@@ -57,13 +56,8 @@ func sameGenerationAndRoots(a, b *trust.Bundle) bool {
 // NewBundles returns bundles that have not been signed yet.
 func NewBundles(source BundleSource) *Bundles { return &Bundles{source: source} }
 
-var errNoBundleKey = errors.New("this server does not sign bundles")
-
 // Signed returns a signed bundle, or why it cannot. Agents that have pinned the key accept no unsigned one.
 func (s *Bundles) Signed(b *trust.Bundle) (*chanceryv1.SignedBundle, error) {
-	if s == nil {
-		return nil, errNoBundleKey
-	}
 	signer, err := s.source.Signer()
 	if err != nil {
 		return nil, err
@@ -95,9 +89,6 @@ func (s *Bundles) Signed(b *trust.Bundle) (*chanceryv1.SignedBundle, error) {
 
 // Newest returns the current bundle with its signature.
 func (s *Bundles) Newest() (*chanceryv1.SignedBundle, error) {
-	if s == nil {
-		return nil, errNoBundleKey
-	}
 	b, err := s.source.Bundle()
 	if err != nil {
 		return nil, err

@@ -11,6 +11,8 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
@@ -107,12 +109,8 @@ func TestD6BundlesAreSignedOnce(t *testing.T) {
 	if m, err := s.Signed(large); err == nil {
 		t.Errorf("what nobody would take is signed: %d bytes", len(m.GetBundle()))
 	}
-	var none *Bundles
-	if _, err := none.Signed(one); err == nil {
-		t.Error("nothing signs")
-	}
-	if _, err := none.Newest(); err == nil {
-		t.Error("nothing signs")
+	if err := new(nativeAPI).getBundle(nil, nil); status.Code(err) != codes.Unavailable {
+		t.Errorf("without a bundle key: %v", err)
 	}
 }
 

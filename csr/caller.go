@@ -2,14 +2,17 @@ package csr
 
 import (
 	"context"
+	"crypto/x509"
 	"net"
 	"time"
 
 	"google.golang.org/grpc/codes"
 
+	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/health/delivered"
 	"github.com/chancery-project/chancery/internal/limits"
+	"github.com/chancery-project/chancery/rotate/evidence"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -112,6 +115,23 @@ const (
 	ReasonInternal    = "INTERNAL"            // a bug; see the log
 )
 
+// caller is a Caller with the attestation that its new certificate will carry.
+type caller struct {
+	Caller
+	attestation ca.Attestation
+	remote      string
+	shown       *x509.Certificate     // the certificate that the caller authenticated with; nil for a token
+	paths       [][]*x509.Certificate // its verified chains; nil for a token
+	// from the request or the client certificate; unverified, and used only for admission
+	svidExpiry time.Time
+	forPod     string // UID of the pod that a refused request named; unverified
+}
+
+// keepConnection exempts the call's connection from the listener's limits on unauthenticated connections.
+func (c caller) keepConnection(ctx context.Context) {
+	limits.Authenticated(ctx, c.ID.String()+" "+c.location())
+}
+
 // source identifies the caller for the limit on audit records of refusals.
 func (c caller) source() string {
 	switch {
@@ -148,4 +168,20 @@ func (c caller) location() string {
 		location += host
 	}
 	return location
+}
+
+// pod returns NAMESPACE/NAME of the pod of the caller's token, or "".
+func (c caller) pod() string {
+	if c.PodName == "" {
+		return ""
+	}
+	return c.Namespace + "/" + c.PodName
+}
+
+// client describes a caller to the ledger.
+func (c caller) client(identity string, exact bool) evidence.Client {
+	return evidence.Client{
+		Cluster: c.Cluster, Pod: c.attestation.PodHash, Identity: identity, Exact: exact, Renews: true,
+		Caller: c.ID.String(), Location: c.nodeKey(), Remote: c.remote, Machine: c.Machine, MachineUID: c.MachineUID,
+	}
 }

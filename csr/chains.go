@@ -50,12 +50,8 @@ func (r *Chains) Issuer() *ca.Issuer { return r.issuer }
 // Calls returns the counter of the calls in progress that use the issuer. Rotations wait for those calls.
 func (r *Chains) Calls() *evidence.Calls { return r.calls }
 
-// Leave removes a finished call from that counter. r is nil for a call that found no issuer.
-func (r *Chains) Leave() {
-	if r != nil {
-		r.calls.Leave()
-	}
-}
+// Leave removes a finished call from that counter.
+func (r *Chains) Leave() { r.calls.Leave() }
 
 // Leaf returns the ledger's record of a certificate.
 func (r *Chains) Leaf(c *ca.Certificate) evidence.Leaf {

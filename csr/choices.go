@@ -26,19 +26,19 @@ type choosingCluster interface {
 
 // addChoices applies a pod's annotations to its grant, and checks the chosen key type. It returns the lifetime to
 // issue. A pod's own lifetime replaces the requested one, which is its agent's setting for all pods.
-func (s *Service) addChoices(ctx context.Context, c caller, r certRequest, g *grant) (time.Duration, *Denial) {
-	chosen, d := s.podChoices(ctx, c, r, g)
+func (a *authorizer) addChoices(ctx context.Context, c caller, r certRequest, g *grant) (time.Duration, *Denial) {
+	chosen, d := a.podChoices(ctx, c, r, g)
 	if d != nil {
 		return 0, d
 	}
 	keyType, ttl, err := chosen.Parse()
 	// Raise a shorter lifetime to minPodTTL, or to the profile's default if that is less.
 	if ttl > 0 {
-		ttl = max(ttl, min(minPodTTL, s.profile.DefaultTTL()))
+		ttl = max(ttl, min(minPodTTL, a.profile.DefaultTTL()))
 	}
 	g.terms.KeyType = cmp.Or(g.terms.KeyType, ca.KeyType(keyType)) // a registration's choice wins
 	if err == nil && g.terms.KeyType != "" {
-		err = s.profile.CheckChoice(g.terms.KeyType)
+		err = a.profile.CheckChoice(g.terms.KeyType)
 	}
 	if err != nil {
 		return 0, &Denial{Code: codes.PermissionDenied, Reason: reasonChoice, Detail: fmt.Sprintf("%s: %v", g.id, err)}
@@ -47,9 +47,9 @@ func (s *Service) addChoices(ctx context.Context, c caller, r certRequest, g *gr
 }
 
 // podChoices returns the annotations of the pod that a grant is bound to, if any.
-func (s *Service) podChoices(ctx context.Context, c caller, r certRequest, g *grant) (names.PodAnnotations, *Denial) {
+func (a *authorizer) podChoices(ctx context.Context, c caller, r certRequest, g *grant) (names.PodAnnotations, *Denial) {
 	ofPod := c.Machine == "" && g.att != nil && len(g.att.PodHash) > 0
-	cluster, knows := s.clusters[c.Cluster].Cluster.(choosingCluster)
+	cluster, knows := a.clusters[c.Cluster].Cluster.(choosingCluster)
 	if !ofPod || !knows || r.linkerd != nil {
 		return names.PodAnnotations{}, nil
 	}

@@ -1,10 +1,8 @@
 package csr
 
 import (
-	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"time"
 
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
@@ -14,7 +12,6 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/chancery-project/chancery/ca"
-	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -32,8 +29,11 @@ func revoked(id trust.ID) *Denial {
 		"%s is revoked; it gets no certificate until an admin restores it", id)
 }
 
-// refusal turns an error of package ca into a denial.
+// refusal turns the error of a signing.Order into a denial. For nil, the result is nil.
 func refusal(err error) *Denial {
+	if d, withdrawn := err.(*Denial); withdrawn || err == nil {
+		return d
+	}
 	switch {
 	case errors.Is(err, ca.ErrKey):
 		return badCSR("%v", err)
@@ -43,51 +43,6 @@ func refusal(err error) *Denial {
 		return notReady(err)
 	}
 	return &Denial{Code: codes.Internal, Reason: ReasonInternal, Detail: err.Error()}
-}
-
-// denied writes a denial to the audit log and the server log. Nothing was signed, so it does not wait for the disk.
-// Anyone can cause denials, so their rate is limited and the excess is summarized. Server errors have a separate limit,
-// so that unauthenticated callers cannot hide them. asked is the identity that the request named, if any.
-func (s *Service) denied(c caller, asked string, d *Denial) {
-	s.recordRefusal(c, asked, d)
-	s.observeRefused(c, asked, d)
-	limiter := s.denials
-	level := slog.LevelInfo
-	summary := &s.unlogged
-	if d.Code == codes.Internal || d.Code == codes.Unavailable {
-		limiter = s.faults
-		level = slog.LevelError
-	} else if c.ID.IsZero() && d.Reason == ReasonMachineUnknown {
-		limiter = s.unenrolled
-		summary = &s.unenrolledCounts
-	} else if c.ID.IsZero() {
-		limiter = s.anonymous
-	}
-	if !limiter.Allow(c.source()) {
-		s.metrics.deniedUnlogged.Inc()
-		summary.Add(s.log, d.Reason, c.remote)
-		return
-	}
-	who := c.requester()
-	err := s.log.AppendAsync(audit.Record{
-		Event: audit.Denied, SPIFFEID: shorten(asked), Reason: d.Reason, Detail: shorten(d.Detail), Requester: who,
-	})
-	if err != nil {
-		s.logger.Error("refusal not written to the audit log", "reason", err.Error())
-	}
-	s.logger.Log(context.Background(), level, "certificate request refused", "reason", d.Reason, "detail",
-		shorten(d.Detail),
-		"remote", who.Remote, "spiffe_id", who.SPIFFEID, "asked", shorten(asked))
-}
-
-// finish counts a call that began at start. If the call is denied, finish logs that, and returns the caller's error.
-func (s *Service) finish(api string, c caller, asked string, d *Denial, start time.Time) error {
-	s.metrics.observe(api, c.Method, outcome(d), time.Since(start))
-	if d == nil {
-		return nil
-	}
-	s.denied(c, asked, d)
-	return d.status(d.message(c))
 }
 
 // shorten bounds text that came from the network before it goes into a log.
@@ -112,4 +67,41 @@ func (d *Denial) status(message string) error {
 		return status.Error(d.Code, message)
 	}
 	return st.Err()
+}
+
+// defaultRetry is the retry hint when no better estimate exists.
+const defaultRetry = time.Second
+
+func unauthenticated(reason, format string, args ...any) *Denial {
+	return &Denial{Code: codes.Unauthenticated, Reason: reason, Detail: fmt.Sprintf(format, args...)}
+}
+
+// asDenial returns the *Denial in err, and gives a transient one a retry hint if it has none. Any other error becomes
+// an internal error.
+func asDenial(err error) *Denial {
+	if d, ok := errors.AsType[*Denial](err); ok {
+		if d.Code == codes.Unavailable && d.RetryAfter == 0 {
+			d = &Denial{Code: d.Code, Reason: d.Reason, Detail: d.Detail, RetryAfter: defaultRetry}
+		}
+		return d
+	}
+	return &Denial{Code: codes.Internal, Reason: ReasonInternal, Detail: err.Error()}
+}
+
+func notReady(err error) *Denial {
+	return &Denial{Code: codes.Unavailable, Reason: ReasonNotReady, Detail: err.Error(), RetryAfter: defaultRetry}
+}
+
+// message returns the text for the caller. Only an authenticated caller gets the detail, and never that of a server
+// error, which can name files and the API server's address.
+func (d *Denial) message(c caller) string {
+	switch {
+	case d.Code == codes.Internal:
+		return "internal error; see the server's log"
+	case d.Code == codes.Unavailable:
+		return "temporarily unavailable: " + d.Reason + "; see the server's log"
+	case c.ID.IsZero():
+		return "the caller could not be authenticated: " + d.Reason
+	}
+	return d.Detail
 }

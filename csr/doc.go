@@ -3,7 +3,8 @@
 //
 // native.go, istio.go and linkerd.go are the gRPC services for workloads, and server.go serves them. Each service
 // decodes its own messages, and passes every call to Service.issue (issue.go), which has the steps: authenticate, admit,
-// authorize, lint, log and sign. downstream.go signs the issuers of other servers.
+// authorize and sign. The types authenticator, admitter and authorizer do the first three, and package csr/signing the
+// last. downstream.go signs the issuers of other servers.
 //
 // The identity never comes from the CSR. Only its public key is used, and a CSR with names that differ from the derived
 // identity is denied. Every denial has a stable reason, which is the same in the audit log, the metrics and the status

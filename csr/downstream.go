@@ -73,9 +73,9 @@ func FollowService(
 		if _, d := c.grant(who.Caller); d != nil {
 			return d
 		}
-		return s.notRevoked(who.ID, nil)
+		return s.validity.notRevoked(who.ID, nil)
 	}
-	return c.acceptJoined(s.checkedStream("issuers", parentService, "Follow", check, handle))
+	return c.acceptJoined(s.streams.describe("issuers", parentService, "Follow", check, handle))
 }
 
 // grant authorizes a downstream CA, and returns the limits of its issuers. A server that has joined with a join token

@@ -28,8 +28,8 @@ type downstreamCall struct{ joined JoinedServers }
 // downstreamKey is the context key of a downstreamCall.
 type downstreamKey struct{}
 
-// acceptJoined wraps the handlers of a service so that their contexts carry a downstreamCall. Service.identify accepts
-// joined servers, and the tokens of a cluster's DownstreamAccount, only in such a context.
+// acceptJoined wraps the handlers of a service so that their contexts carry a downstreamCall. The authenticator
+// accepts joined servers, and the tokens of a cluster's DownstreamAccount, only in such a context.
 func (c DownstreamConfig) acceptJoined(service *grpc.ServiceDesc) *grpc.ServiceDesc {
 	for i, m := range service.Streams {
 		service.Streams[i].Handler = func(server any, stream grpc.ServerStream) error {

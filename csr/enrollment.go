@@ -50,7 +50,7 @@ func (s *Service) EnrollmentService(
 			caller: caller{remote: remoteOf(ctx), Caller: Caller{Method: MethodEnroll, Cluster: MachineCluster}},
 		}
 		resp, d := handle(ctx, call)
-		return resp, s.finish(apiEnroll, call.caller, call.caller.ID.String(), d, start)
+		return resp, s.outcomes.finish(apiEnroll, call.caller, call.caller.ID.String(), d, start)
 	}
 	return &grpc.ServiceDesc{
 		ServiceName: enrollmentService, Metadata: "chancery_machines.proto", HandlerType: (*any)(nil),

@@ -22,14 +22,14 @@ type FederatedBundles struct {
 	// mu guards the other fields, which are the last signed message and what it was made from. It is held while a key
 	// store signs.
 	mu             notify.Mutex
-	own            trust.Domain    // the trust domain of the agents
+	domain         trust.Domain    // the trust domain of the agents
 	bundles        []*trust.Bundle // sorted by trust domain
 	checkedVersion uint64          // the newest version of the authority document that is known to have these bundles
 	by             *trust.BundleSigner
 	message        *chanceryv1.SignedFederation
 }
 
-// Signed returns one message with all federated bundles, signed by the bundle key for the agents of trust domain own.
+// Signed returns one message with all federated bundles, signed by the bundle key for the agents of the trust domain.
 // version is that of the authority document that the bundles come from. A bundle's generation is sent as its sequence
 // number.
 //
@@ -37,7 +37,7 @@ type FederatedBundles struct {
 // unchanged, unless this server has skipped a version. Suppose that it signed at version 5 and next sees version 7.
 // Another server may have sent other bundles at version 6, and its agents would reject the message of version 5 as a
 // rollback.
-func (f *FederatedBundles) Signed(own trust.Domain, version uint64, bundles []*trust.Bundle,
+func (f *FederatedBundles) Signed(domain trust.Domain, version uint64, bundles []*trust.Bundle,
 	by *trust.BundleSigner) (*chanceryv1.SignedFederation, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -45,14 +45,14 @@ func (f *FederatedBundles) Signed(own trust.Domain, version uint64, bundles []*t
 		return strings.Compare(a.Domain().String(), b.Domain().String())
 	})
 	same := slices.EqualFunc(sorted, f.bundles, sameGenerationAndRoots)
-	if f.message != nil && same && own == f.own && by == f.by && version <= f.checkedVersion+1 { // no version was skipped
+	if f.message != nil && same && domain == f.domain && by == f.by && version <= f.checkedVersion+1 { // no version was skipped
 		f.checkedVersion = max(f.checkedVersion, version)
 		return f.message, nil
 	}
 	if n := len(sorted); n > MaxFederated {
 		return nil, fmt.Errorf("%d federated trust domains; at most %d can be sent to agents", n, MaxFederated)
 	}
-	m := &chanceryv1.Federation{TrustDomain: own.String(), Version: version}
+	m := &chanceryv1.Federation{TrustDomain: domain.String(), Version: version}
 	for _, b := range sorted {
 		m.Bundles = append(m.Bundles, &chanceryv1.ForeignBundle{
 			TrustDomain: b.Domain().String(), Sequence: b.Generation(), Roots: pki.DER(b.Roots()),
@@ -70,7 +70,7 @@ func (f *FederatedBundles) Signed(own trust.Domain, version uint64, bundles []*t
 	if err := by.Err(x.Signature); err != nil {
 		return nil, err
 	}
-	f.own = own
+	f.domain = domain
 	f.bundles = sorted
 	f.by = by
 	f.checkedVersion = version

@@ -21,16 +21,23 @@ type grant struct {
 	account trust.ID        // of the pod, if a pod's registration is granted
 }
 
+// grantor decides which identity a caller gets, for a certificate or for a JWT-SVID. It is safe for concurrent use.
+type grantor struct {
+	clusters      clusterSet
+	registrations Registrations // may be nil
+	validity      *validity
+}
+
 // identity returns the ID to issue, its issuer and its attestation: the caller's own or, for a node agent, that of a
 // pod on its node (ImpersonatedIdentity). During a migration to another trust domain, an identity is normally issued in
 // the domain that the migration's plan assigns (planned). One that is requested by name over Istio's API, or by a node
 // agent that names no pod, is issued in the requested domain or not at all (exactly).
-func (s *Service) identity(ctx context.Context, call *IssuerCall, c caller, r certRequest) (grant, *Denial) {
+func (gr *grantor) identity(ctx context.Context, call *IssuerCall, c caller, r certRequest) (grant, *Denial) {
 	if c.Machine == "" && r.pod != "" && r.registration == syncwire.PodRegistration {
-		return s.podRegistration(ctx, call, c, r)
+		return gr.podRegistration(ctx, call, c, r)
 	}
 	if c.Machine != "" || r.registration != "" {
-		return s.registeredIdentity(call, c, r)
+		return gr.registeredIdentity(call, c, r)
 	}
 	if r.identity == "" && r.pod == "" {
 		return planned(call, c.ID, &c.attestation)
@@ -40,7 +47,7 @@ func (s *Service) identity(ctx context.Context, call *IssuerCall, c caller, r ce
 		return grant{}, notAllowed("%v", err)
 	}
 	if r.pod != "" {
-		return s.podIdentity(ctx, call, c, id, r.pod)
+		return gr.podIdentity(ctx, call, c, id, r.pod)
 	}
 	if id.Path() == c.ID.Path() {
 		if r.api == apiNative {
@@ -57,7 +64,7 @@ func (s *Service) identity(ctx context.Context, call *IssuerCall, c caller, r ce
 		return grant{}, &Denial{Code: codes.PermissionDenied, Reason: ReasonTokenNoPod, Detail: fmt.Sprintf(
 			"to request %s, %s needs its pod's token", id, c.ID)}
 	}
-	if err := s.clusters[c.Cluster].Cluster.OnNode(ctx, c.Caller, namespace, account); err != nil {
+	if err := gr.clusters[c.Cluster].Cluster.OnNode(ctx, c.Caller, namespace, account); err != nil {
 		return grant{}, asDenial(err)
 	}
 	return exactly(call, id, &ca.Attestation{Cluster: c.Cluster, Node: c.Node, Time: c.AttestedAt})

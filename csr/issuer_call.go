@@ -52,14 +52,13 @@ func (c *IssuerCache) Of(p *authority.Pair, l *evidence.Ledger) (*IssuerCall, *e
 	return r, r.first.Calls()
 }
 
-// Leave ends a call. It does nothing on nil, which is a call that found no issuer.
+// Leave ends a call.
 func (c *IssuerCall) Leave() {
-	if c == nil {
-		return
+	for _, issuer := range [...]*Chains{c.first, c.second, c.held} {
+		if issuer != nil {
+			issuer.Leave()
+		}
 	}
-	c.first.Leave()
-	c.second.Leave()
-	c.held.Leave()
 }
 
 // Chains returns the parts of a response that do not depend on the certificate.

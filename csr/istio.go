@@ -16,8 +16,13 @@ import (
 
 const apiIstio = hub.Istio
 
-// istioService describes istio.v1.auth.IstioCertificateService, which Istio's agents and ztunnel call.
-func (s *Service) istioService() *grpc.ServiceDesc {
+// istioAPI serves istio.v1.auth.IstioCertificateService, which Istio's agents and ztunnel call.
+type istioAPI struct {
+	issue    issueFunc
+	outcomes *outcomeLog
+}
+
+func (s *istioAPI) desc() *grpc.ServiceDesc {
 	return &grpc.ServiceDesc{
 		ServiceName: istio.IstioCertificateService_ServiceDesc.ServiceName,
 		Metadata:    istio.IstioCertificateService_ServiceDesc.Metadata,
@@ -35,20 +40,20 @@ func (s *Service) istioService() *grpc.ServiceDesc {
 // Without an issuer, or if the audit log cannot be written, it is Unavailable (Istio's own CA says Internal here).
 //
 // The answer's chain has an element for the leaf, one for each intermediate, and a last one with all roots.
-func (s *Service) createCertificate(ctx context.Context, read func(proto.Message) error) (proto.Message, error) {
+func (s *istioAPI) createCertificate(ctx context.Context, read func(proto.Message) error) (proto.Message, error) {
 	start := time.Now()
 	call := &istioCall{read: read}
-	b, r, err := s.issueOne(ctx, call)
+	b, r, err := s.issue.one(ctx, call)
 	if err != nil {
 		return nil, err
 	}
-	s.metrics.observe(apiIstio, b.caller.Method, outcome(r.denial), time.Since(start))
+	s.outcomes.count(apiIstio, b.caller, r.denial, start)
 	if r.denial != nil {
 		asked := impersonated(&call.request)
-		s.denied(b.caller, asked, r.denial)
+		s.outcomes.denied(b.caller, asked, r.denial)
 		return nil, istioError(b.caller, asked, r.denial)
 	}
-	return &istio.IstioCertificateResponse{CertChain: r.order.by.Istio(r.cert.DER)}, nil
+	return &istio.IstioCertificateResponse{CertChain: r.order.by.Istio(r.signed.Certificate.DER)}, nil
 }
 
 // istioCall is a call of CreateCertificate.
@@ -57,8 +62,8 @@ type istioCall struct {
 	request istio.IstioCertificateRequest
 }
 
-func (*istioCall) authenticate(ctx context.Context, s *Service) (caller, *Denial) {
-	return s.authenticateUnrevoked(ctx)
+func (*istioCall) authenticate(ctx context.Context, a *authenticator) (caller, *Denial) {
+	return a.authenticateUnrevoked(ctx)
 }
 
 // requests reads the call's message, which has a single request.

@@ -2,8 +2,6 @@ package csr
 
 import (
 	"context"
-	"crypto/rand"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"time"
@@ -12,12 +10,8 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/protobuf/proto"
-	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/ca/audit"
-	"github.com/chancery-project/chancery/internal/clock"
-	"github.com/chancery-project/chancery/trust"
 )
 
 // Reasons of denials of JWT-SVIDs.
@@ -63,12 +57,16 @@ type audienceLifetimes interface {
 // JWTService describes chancery.v1.JWTIssuance, for NewServer.
 func (s *Service) JWTService(keys JWTKeySource) *grpc.ServiceDesc {
 	handle := func(ctx context.Context, read func(proto.Message) error) (proto.Message, error) {
-		if err := s.redirect(ctx); err != nil {
+		if err := s.router.redirect(ctx); err != nil {
 			return nil, err
 		}
 		start := time.Now()
-		call, c, d := s.enterAndAuthenticate(ctx)
-		defer call.Leave()
+		var c caller
+		call, d := s.issuers.enter()
+		if d == nil {
+			defer call.Leave()
+			c, d = s.authenticator.authenticateUnrevoked(ctx)
+		}
 		r := new(chanceryv1.SignJWTRequest)
 		var resp *chanceryv1.SignJWTResponse
 		if d == nil {
@@ -77,7 +75,7 @@ func (s *Service) JWTService(keys JWTKeySource) *grpc.ServiceDesc {
 			}
 			resp, d = s.issueJWT(ctx, call, c, keys, r)
 		}
-		return resp, s.finish(apiJWT, c, r.GetSpiffeId(), d, start)
+		return resp, s.outcomes.finish(apiJWT, c, r.GetSpiffeId(), d, start)
 	}
 	desc := &chanceryv1.JWTIssuance_ServiceDesc
 	return &grpc.ServiceDesc{
@@ -96,15 +94,15 @@ func (s *Service) issueJWT(
 	if err := keys.Await(ctx); err != nil {
 		return nil, &Denial{Code: codes.FailedPrecondition, Reason: ReasonJWTDisabled, Detail: err.Error()}
 	}
-	if d := s.admit(ctx, c); d != nil {
+	if d := s.admitter.admit(ctx, c); d != nil {
 		return nil, d
 	}
-	defer s.admission.Release()
-	g, d := s.identity(ctx, call, c, certRequest{
+	defer s.admitter.release()
+	g, d := s.grantor.identity(ctx, call, c, certRequest{
 		identity: r.GetSpiffeId(), api: apiNative, pod: r.GetPodUid(), registration: r.GetRegistration(),
 	})
 	if d == nil {
-		d = s.stillAllowed(g.id, c)
+		d = s.validity.stillAllowed(g.id, c)
 	}
 	if d != nil {
 		return nil, d
@@ -122,55 +120,7 @@ func (s *Service) issueJWT(
 	if ttl := g.terms.JWTTTL; ttl > 0 {
 		key.TTL = min(key.TTL, ttl)
 	}
-	return s.signJWT(key, c, g.id, r.GetAudiences(), now)
-}
-
-// jwtClaims is the payload of a JWT-SVID.
-type jwtClaims struct {
-	Issuer    string   `json:"iss,omitempty"`
-	Subject   string   `json:"sub"`
-	Audiences []string `json:"aud"`
-	Expires   int64    `json:"exp"`
-	IssuedAt  int64    `json:"iat"`
-	ID        string   `json:"jti"`
-}
-
-// signJWT records a token in the audit log, and then signs it.
-func (s *Service) signJWT(
-	key *JWTKey, c caller, id trust.ID, audiences []string, now time.Time,
-) (*chanceryv1.SignJWTResponse, *Denial) {
-	expires := time.Unix(now.Add(key.TTL).Unix(), 0).UTC()
-	issued := now
-	// Agents refuse a token that is dated before its identity's restore, which another server's clock may have dated.
-	if restored := s.distributor.Revoked().Restored(id); !clock.Future(restored, now) && restored.Before(expires) {
-		issued = clock.Later(now, restored)
-	}
-	claims := jwtClaims{key.Issuer, id.String(), audiences, expires.Unix(), issued.Unix(), rand.Text()}
-	if err := s.log.Append(audit.Record{
-		Event: audit.JWT, SPIFFEID: claims.Subject, NotAfter: &expires, Requester: c.requester(),
-		Audiences: audiences, TokenID: claims.ID, KeyID: key.ID,
-	}); err != nil {
-		return nil, notReady(err)
-	}
-	token, err := claims.sign(key.Signer)
-	if err != nil {
-		return nil, &Denial{Code: codes.Internal, Reason: ReasonInternal, Detail: "signing a JWT-SVID: " + err.Error()}
-	}
-	return &chanceryv1.SignJWTResponse{
-		Token: token, SpiffeId: claims.Subject, KeyId: key.ID, Expires: timestamppb.New(expires),
-	}, nil
-}
-
-func (c *jwtClaims) sign(by jose.Signer) (string, error) {
-	payload, err := json.Marshal(c)
-	if err != nil {
-		return "", err
-	}
-	signed, err := by.Sign(payload)
-	if err != nil {
-		return "", err
-	}
-	return signed.CompactSerialize()
+	return s.jwts.sign(key, c, g.id, r.GetAudiences(), now)
 }
 
 func checkAudiences(all []string) error {

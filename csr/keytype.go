@@ -14,7 +14,7 @@ import (
 // and each one switches back in a rollback. Clients that offer no choice keep their keys.
 func (o *order) checkKeyType(offered []string) *Denial {
 	want := o.bestKeyType(offered)
-	if have, _ := ca.TypeOf(o.request.PublicKey); want == "" || have == want {
+	if have, _ := ca.TypeOf(o.Request.PublicKey); want == "" || have == want {
 		return nil
 	}
 	return &Denial{
@@ -33,7 +33,7 @@ func (o *order) bestKeyType(offered []string) ca.KeyType {
 	if t := o.by.Issuer().SVIDKeyType(); t.PostQuantum() && offers(t) {
 		return t
 	}
-	return o.profile.FirstKeyType(offers)
+	return o.Profile.FirstKeyType(offers)
 }
 
 // awaitsKey reports whether the client will repeat the request with another key. That is a step of an issuance, so it

@@ -48,9 +48,10 @@ type LinkerdCluster interface {
 
 // certifier serves io.linkerd.proxy.identity.Identity.
 type certifier struct {
-	*Service
-	config LinkerdConfig
-	tokens LinkerdCluster
+	issue    issueFunc
+	outcomes *outcomeLog
+	config   LinkerdConfig
+	tokens   LinkerdCluster
 }
 
 func (s *certifier) desc() *grpc.ServiceDesc {
@@ -68,20 +69,20 @@ func (s *certifier) certify(ctx context.Context, read func(proto.Message) error)
 		return nil, err
 	}
 	start := time.Now()
-	b, r, err := s.issueOne(ctx, call)
+	b, r, err := s.issue.one(ctx, call)
 	if err != nil {
 		return nil, err
 	}
 	c := b.caller
-	s.metrics.observe(apiLinkerd, c.Method, outcome(r.denial), time.Since(start))
+	s.outcomes.count(apiLinkerd, c, r.denial, start)
 	if r.denial != nil {
 		c.remote = remoteOf(ctx)
-		s.denied(c, call.request.GetIdentity(), r.denial)
+		s.outcomes.denied(c, call.request.GetIdentity(), r.denial)
 		return nil, linkerdError(c, r.denial, b.issuers != nil)
 	}
 	return &identity.CertifyResponse{
-		LeafCertificate: r.cert.DER, IntermediateCertificates: r.order.by.Native(nil)[1:], // without the leaf
-		ValidUntil: timestamppb.New(r.cert.NotAfter),
+		LeafCertificate: r.signed.Certificate.DER, IntermediateCertificates: r.order.by.Native(nil)[1:], // without the leaf
+		ValidUntil: timestamppb.New(r.signed.Certificate.NotAfter),
 	}, nil
 }
 
@@ -93,7 +94,7 @@ type linkerdCall struct {
 }
 
 // authenticate checks the form of the request, and then verifies the token in it.
-func (call *linkerdCall) authenticate(ctx context.Context, s *Service) (_ caller, d *Denial) {
+func (call *linkerdCall) authenticate(ctx context.Context, a *authenticator) (_ caller, d *Denial) {
 	call.csr, d = parseCertify(&call.request)
 	if d != nil {
 		return caller{}, d
@@ -103,12 +104,12 @@ func (call *linkerdCall) authenticate(ctx context.Context, s *Service) (_ caller
 	if err != nil {
 		return caller{}, asDenial(err)
 	}
-	c, d := s.tokenCaller(who, call.config.Cluster, cred)
+	c, d := a.tokenCaller(who, call.config.Cluster, cred)
 	if d != nil {
 		return caller{}, d
 	}
 	c.keepConnection(ctx)
-	return c, s.notRevoked(c.ID, nil)
+	return c, a.validity.notRevoked(c.ID, nil)
 }
 
 // requests returns the call's single request, if it names the DNS identity of the token's service account.

@@ -14,7 +14,7 @@ func (s *LinkerdServer) Recheck(ctx context.Context) func() error {
 	certs := peerCertificates(ctx)
 	var verified trust.ID // zero until PolicyPeer has succeeded
 	return func() error {
-		if !verified.IsZero() && time.Now().Before(certs[0].NotAfter) && s.service.notRevoked(verified, nil) == nil {
+		if !verified.IsZero() && time.Now().Before(certs[0].NotAfter) && s.validity.notRevoked(verified, nil) == nil {
 			return nil
 		}
 		// If the certificate is rejected, this also closes the connection, so that the proxy presents its current one.

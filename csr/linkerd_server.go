@@ -38,29 +38,30 @@ const (
 // LinkerdServer is the gRPC server that Linkerd proxies call. It serves Certify, and further services are added with
 // RegisterService before Run.
 type LinkerdServer struct {
-	service *Service
-	grpc    *limits.Server
+	validity   *validity
+	drainDelay time.Duration
+	grpc       *limits.Server
 }
 
-// NewLinkerdServer returns a server that presents the certificate from own, which needs the DNS names that proxies
+// NewLinkerdServer returns a server that presents the current certificate, which needs the DNS names that proxies
 // expect of their control plane.
-func NewLinkerdServer(s *Service, own func() *trust.Identity, c LinkerdConfig) (*LinkerdServer, error) {
+func NewLinkerdServer(s *Service, certificate func() *trust.Identity, c LinkerdConfig) (*LinkerdServer, error) {
 	tokens, ok := s.clusters[c.Cluster].Cluster.(LinkerdCluster)
 	if !ok {
 		return nil, fmt.Errorf("cluster %q cannot verify the tokens of Linkerd proxies", c.Cluster)
 	}
-	s.ledger.WatchRoots(func(client evidence.Client) bool { return tokens.ShowsRoots(client.Pod) })
-	config := s.tlsConfig(own)
+	s.listeners.ledger.WatchRoots(func(client evidence.Client) bool { return tokens.ShowsRoots(client.Pod) })
+	config := s.listeners.tlsConfig(certificate)
 	config.MinVersion = tls.VersionTLS13
 	config.NextProtos = []string{"h2"}
 	creds := observed{
-		optionalALPN{credentials.NewTLS(config), config, s}, s.ledger.Failed,
+		optionalALPN{credentials.NewTLS(config), config, s.validity}, s.listeners.ledger.Failed,
 		"restart its pod with the current roots",
 	}
-	g := s.newGRPC(creds, linkerdLimits, grpc.UnaryInterceptor(s.recoverUnary),
+	g := s.listeners.newGRPC(creds, linkerdLimits, grpc.UnaryInterceptor(s.listeners.panics.recoverUnary),
 		grpc.MaxConcurrentStreams(maxLinkerdStreams))
-	g.RegisterService((&certifier{s, c, tokens}).desc(), nil)
-	return &LinkerdServer{s, g}, nil
+	g.RegisterService((&certifier{s.issue, s.outcomes, c, tokens}).desc(), nil)
+	return &LinkerdServer{s.validity, s.listeners.drainDelay, g}, nil
 }
 
 // RegisterService implements grpc.ServiceRegistrar. The service's handlers authenticate their callers with Peer.
@@ -72,7 +73,7 @@ func (s *LinkerdServer) RegisterService(desc *grpc.ServiceDesc, impl any) {
 // only closeDelay.
 func (s *LinkerdServer) Run(ctx context.Context, l net.Listener) error {
 	defer context.AfterFunc(ctx, func() {
-		time.Sleep(s.service.drainDelay)
+		time.Sleep(s.drainDelay)
 		hard := time.AfterFunc(closeDelay, s.grpc.Stop)
 		defer hard.Stop()
 		s.grpc.GracefulStop()
@@ -98,7 +99,7 @@ type LinkerdPeer struct {
 // Unauthenticated the connection is closed, and the proxy's next attempt presents its current certificate.
 func (s *LinkerdServer) Peer(ctx context.Context) (LinkerdPeer, error) {
 	return s.peer(ctx, func(id trust.ID, paths [][]*x509.Certificate) *Denial {
-		return cmp.Or(s.service.notRevoked(id, paths[0][0]), s.service.notTainted(paths))
+		return cmp.Or(s.validity.notRevoked(id, paths[0][0]), s.validity.notTainted(paths))
 	})
 }
 
@@ -106,7 +107,7 @@ func (s *LinkerdServer) Peer(ctx context.Context) (LinkerdPeer, error) {
 // revoked. It is for reading policies. A proxy cannot be told to renew, and one that is refused its policies falls back
 // to a default that usually admits everyone.
 func (s *LinkerdServer) PolicyPeer(ctx context.Context) (LinkerdPeer, error) {
-	return s.peer(ctx, func(id trust.ID, _ [][]*x509.Certificate) *Denial { return s.service.notRevoked(id, nil) })
+	return s.peer(ctx, func(id trust.ID, _ [][]*x509.Certificate) *Denial { return s.validity.notRevoked(id, nil) })
 }
 
 // peerCheck is a further condition on a verified certificate.
@@ -115,7 +116,7 @@ type peerCheck func(id trust.ID, paths [][]*x509.Certificate) *Denial
 // peer verifies the client certificate of a call and applies check. If the result is Unauthenticated, it closes the
 // connection shortly.
 func (s *LinkerdServer) peer(ctx context.Context, check peerCheck) (LinkerdPeer, error) {
-	p, d := s.service.verifyPeer(ctx, check)
+	p, d := verifyPeer(ctx, s.validity, check)
 	if d == nil {
 		return p, nil
 	}
@@ -129,12 +130,12 @@ func (s *LinkerdServer) peer(ctx context.Context, check peerCheck) (LinkerdPeer,
 
 // verifyPeer verifies the client certificate in ctx and applies check. On success, it exempts the connection from the
 // listener's limits on unauthenticated connections.
-func (s *Service) verifyPeer(ctx context.Context, check peerCheck) (LinkerdPeer, *Denial) {
+func verifyPeer(ctx context.Context, v *validity, check peerCheck) (LinkerdPeer, *Denial) {
 	certs := peerCertificates(ctx)
 	if len(certs) == 0 {
 		return LinkerdPeer{}, unauthenticated(ReasonNoCredential, "no client certificate")
 	}
-	id, paths, d := s.verifyWorkload(certs)
+	id, paths, d := v.verifyWorkload(certs)
 	if d == nil {
 		d = check(id, paths)
 	}
@@ -163,8 +164,8 @@ func linkerdLimits(method string) limits.Method {
 // none to their control plane.
 type optionalALPN struct {
 	credentials.TransportCredentials
-	config  *tls.Config
-	service *Service
+	config   *tls.Config
+	validity *validity
 }
 
 func (o optionalALPN) Clone() credentials.TransportCredentials { return o }
@@ -182,6 +183,6 @@ func (o optionalALPN) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthI
 	// A proxy connects to every replica, and may call only one. So verify its certificate now, only to exempt the
 	// connection from the limits on unauthenticated ones. Each call is still checked.
 	ctx := peer.NewContext(context.Background(), &peer.Peer{Addr: raw.RemoteAddr(), AuthInfo: info})
-	_, _ = o.service.verifyPeer(ctx, func(trust.ID, [][]*x509.Certificate) *Denial { return nil })
+	_, _ = verifyPeer(ctx, o.validity, func(trust.ID, [][]*x509.Certificate) *Denial { return nil })
 	return c, info, nil
 }

@@ -4,8 +4,6 @@ import (
 	"context"
 	"time"
 
-	"google.golang.org/grpc"
-
 	"github.com/chancery-project/chancery/ca"
 )
 
@@ -43,11 +41,11 @@ type Machines interface {
 }
 
 // byMachine authenticates a machine. Its client certificate is ignored, because that would outlive an eviction.
-func (s *Service) byMachine(ctx context.Context, cred callCredentials) (caller, *Denial) {
+func (a *authenticator) byMachine(ctx context.Context, cred callCredentials) (caller, *Denial) {
 	if cred.token == "" {
 		return caller{remote: cred.remote}, unauthenticated(ReasonNoCredential, "a machine must send its token")
 	}
-	who, err := s.machines.Authenticate(ctx, cred.token)
+	who, err := a.machines.Authenticate(ctx, cred.token)
 	if err != nil {
 		return caller{remote: cred.remote}, asDenial(err)
 	}
@@ -65,22 +63,3 @@ func (s *Service) byMachine(ctx context.Context, cred callCredentials) (caller, 
 	}
 	return c, nil
 }
-
-// stillEnrolled denies a machine that was evicted, or whose identity was revoked, since it authenticated.
-func (s *Service) stillEnrolled(c caller) *Denial {
-	if c.Method != MethodMachine {
-		return nil
-	}
-	if err := s.machines.Enrolled(c.Machine, c.MachineUID); err != nil {
-		return asDenial(err)
-	}
-	return s.notRevoked(c.ID, nil)
-}
-
-// streamWithContext is a stream whose context has been replaced.
-type streamWithContext struct {
-	grpc.ServerStream
-	ctx context.Context
-}
-
-func (s streamWithContext) Context() context.Context { return s.ctx }

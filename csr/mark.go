@@ -30,11 +30,11 @@ func markOf(ctx context.Context) *chanceryv1.DocumentMark {
 
 // takeRedirectedMark reads the mark of a call that is turned away before authentication. The hub runs the callback,
 // which authenticates the caller, only if the mark is ahead of this replica.
-func (s *Service) takeRedirectedMark(ctx context.Context) {
-	s.agents.ObserveHighWaterMark(ctx, markOf(ctx), func() bool {
+func (a *authenticator) takeRedirectedMark(ctx context.Context) {
+	a.agents.ObserveHighWaterMark(ctx, markOf(ctx), func() bool {
 		ctx, cancel := context.WithTimeout(ctx, markTime)
 		defer cancel()
-		_, d := s.authenticate(ctx)
+		_, d := a.authenticate(ctx)
 		return d == nil
 	})
 }

@@ -9,8 +9,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/chancery-project/chancery/ca/audit"
-	"github.com/chancery-project/chancery/ca/authority"
-	"github.com/chancery-project/chancery/rotate/evidence"
 )
 
 // method describes a unary call whose handler decides when to read the request. gRPC reads the request before it calls
@@ -32,45 +30,6 @@ func method(
 	}
 }
 
-// enterAndAuthenticate calls enter, and then authenticates the caller. The snapshot must be released with Leave, even
-// after a denial.
-func (s *Service) enterAndAuthenticate(ctx context.Context) (*IssuerCall, caller, *Denial) {
-	r, d := s.enter()
-	if d != nil {
-		return nil, caller{}, d
-	}
-	c, d := s.authenticateUnrevoked(ctx)
-	return r, c, d
-}
-
-// enter takes the one snapshot of the issuers that supplies a call's leaf, chain and bundle. The call counts as in
-// progress, and rotations wait for it, until the snapshot is released with Leave.
-func (s *Service) enter() (*IssuerCall, *Denial) {
-	var err error
-	r := evidence.Enter(s.ledger, func() (*IssuerCall, *evidence.Calls) {
-		var pair *authority.Pair
-		if pair, err = s.authority.Issuers(); err != nil {
-			return nil, nil
-		}
-		return s.chains.Of(pair, s.ledger)
-	})
-	if err != nil {
-		return nil, notReady(err)
-	}
-	return r, nil
-}
-
-// authenticateUnrevoked authenticates the caller and denies revoked identities. It also passes the call's high-water
-// mark to the hub; see mark.go.
-func (s *Service) authenticateUnrevoked(ctx context.Context) (caller, *Denial) {
-	c, d := s.authenticate(ctx)
-	s.agents.ObserveHighWaterMark(ctx, markOf(ctx), func() bool { return d == nil })
-	if d == nil && s.distributor.Revoked().Identity(c.ID.String()) {
-		d = revoked(c.ID)
-	}
-	return c, d
-}
-
 // Call is an authenticated call of an additional API.
 type Call struct {
 	Caller
@@ -86,19 +45,23 @@ func (s *Service) Method(
 ) grpc.StreamDesc {
 	return method(name, func(ctx context.Context, read func(proto.Message) error) (proto.Message, error) {
 		start := time.Now()
-		r, c, d := s.enterAndAuthenticate(ctx)
-		defer r.Leave()
+		var c caller
+		issuers, d := s.issuers.enter()
+		if d == nil {
+			defer issuers.Leave()
+			c, d = s.authenticator.authenticateUnrevoked(ctx)
+		}
 		admitted := false
 		defer func() {
 			if admitted {
-				s.admission.Release()
+				s.admitter.release()
 			}
 		}()
 		readAndAdmit := func(m proto.Message) *Denial {
 			if err := read(m); err != nil {
 				return denied(codes.InvalidArgument, ReasonCSR, "cannot parse the request: %v", err)
 			}
-			d := s.admit(ctx, c)
+			d := s.admitter.admit(ctx, c)
 			admitted = d == nil
 			return d
 		}
@@ -106,6 +69,16 @@ func (s *Service) Method(
 		if d == nil {
 			resp, d = handle(ctx, Call{c.Caller, c.requester(), readAndAdmit})
 		}
-		return resp, s.finish(api, c, "", d, start)
+		return resp, s.outcomes.finish(api, c, "", d, start)
 	})
+}
+
+// NodeStream describes an additional API with one bidirectional stream, which only node agents may open. They
+// authenticate as for a certificate. The handler's context ends when the credential expires, the identity is revoked,
+// the replica is cut off from the API server, or the server stops; its cause is the error to return. Call NodeStream
+// before NewServer, and pass the result to that.
+func (s *Service) NodeStream(
+	api, service, name string, handle func(context.Context, Caller, grpc.ServerStream) error,
+) *grpc.ServiceDesc {
+	return s.streams.describe(api, service, name, s.streams.checkNodeAgent, handle)
 }

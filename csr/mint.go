@@ -31,7 +31,7 @@ func (s *Service) MintJWT(
 	if source, ok := keys.(audienceLifetimes); ok {
 		key.TTL = min(key.TTL, source.Lifetime(audiences, ttl))
 	}
-	token, d := s.signJWT(key, caller{Caller: Caller{Method: "svid mint"}}, id, audiences, now)
+	token, d := s.jwts.sign(key, caller{Caller: Caller{Method: "svid mint"}}, id, audiences, now)
 	if d != nil {
 		return nil, status.Error(d.Code, d.Detail)
 	}

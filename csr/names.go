@@ -1,15 +1,11 @@
 package csr
 
 import (
-	"slices"
 	"time"
 
 	"google.golang.org/grpc/codes"
 
-	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca"
-	"github.com/chancery-project/chancery/ca/audit"
-	"github.com/chancery-project/chancery/sync/hub"
 	"github.com/chancery-project/chancery/trust/hostname"
 )
 
@@ -56,24 +52,24 @@ func (t Terms) lifetime(asked time.Duration) time.Duration {
 
 // addNames gives an order the names of its registration or its pod. They are decided anew for each certificate, so a
 // renewal inherits nothing from the SVID that authenticates it.
-func (s *Service) addNames(c caller, o *order) *Denial {
+func (a *authorizer) addNames(c caller, o *order) *Denial {
 	dns := o.terms.DNSNames
 	commonName := o.terms.CommonName
 	switch {
 	case len(dns) > 0 || commonName != "": // a registration has chosen the names
-		if s.names == nil {
+		if a.names == nil {
 			return &Denial{Code: codes.PermissionDenied, Reason: ReasonNameNotAllowed, Detail: "no names are issued"}
 		}
-		if d := s.names.Check(dns, commonName); d != nil {
+		if d := a.names.Check(dns, commonName); d != nil {
 			return d
 		}
 		if !o.account.IsZero() && hostname.FirstThatFits(dns) != "" {
-			o.request.DeriveName = false // a pod's registration chooses its common name by its DNS names, as in SPIRE
+			o.Request.DeriveName = false // a pod's registration chooses its common name by its DNS names, as in SPIRE
 		}
-	case s.names != nil && c.Machine == "" && o.att != nil && len(o.att.PodHash) > 0: // the SVID is a pod's
+	case a.names != nil && c.Machine == "" && o.att != nil && len(o.att.PodHash) > 0: // the SVID is a pod's
 		var omitted, failure *Denial
-		if dns, omitted, failure = s.names.OfPod(o.att.Cluster, o.att.PodHash); omitted != nil {
-			s.nameOmitted(c, o, omitted)
+		if dns, omitted, failure = a.names.OfPod(o.att.Cluster, o.att.PodHash); omitted != nil {
+			a.outcomes.nameOmitted(c, o.id, omitted)
 		}
 		if len(dns) == 0 {
 			return failure
@@ -84,72 +80,8 @@ func (s *Service) addNames(c caller, o *order) *Denial {
 	if err := o.by.Issuer().CheckNames(dns, commonName); err != nil {
 		return &Denial{Code: codes.PermissionDenied, Reason: ReasonNameNotAllowed, Detail: err.Error()}
 	}
-	o.profile = o.profile.WithNames()
-	o.request.DNSNames = dns
-	o.request.CommonName = commonName
+	o.Profile = o.Profile.WithNames()
+	o.Request.DNSNames = dns
+	o.Request.CommonName = commonName
 	return nil
-}
-
-// nameOmitted records that a pod's SVID lacks a name. The pod keeps its identity, because any Service of its namespace
-// can select it.
-func (s *Service) nameOmitted(c caller, o *order, d *Denial) {
-	if !s.denials.Allow(c.source()) {
-		s.unlogged.Add(s.log, d.Reason, c.remote)
-		return
-	}
-	detail := shorten(d.Detail) + "; the SVID is issued without it"
-	// If the log fails, so does the certificate's intent.
-	_ = s.log.AppendAsync(audit.Record{
-		Event: audit.Denied, SPIFFEID: o.id.String(), Reason: d.Reason, Detail: detail, Requester: c.requester(),
-	})
-	s.logger.Info("a pod's DNS name was refused", "reason", d.Reason, "detail", detail, "spiffe_id", o.id.String())
-}
-
-// podNamesOf returns the source of a Sync stream's pod names, or nil if it has none.
-func (s *Service) podNamesOf(c caller) hub.PodNames {
-	if s.names == nil || c.Machine != "" || len(c.attestation.PodHash) == 0 || s.names.PodsChanged() == nil {
-		return nil
-	}
-	p := &callerPods{names: s.names, cluster: c.Cluster, own: c.attestation.PodHash}
-	if s.isNodeAgent(c) {
-		p.node = &callerNode{s.clusters[c.Cluster].Cluster, c.Caller}
-	}
-	return p
-}
-
-// callerPods implements hub.PodNames for a caller's own pod and, if it is a node agent, for those of its node.
-type callerPods struct {
-	names   Names
-	cluster string
-	own     []byte      // the PodHash of the caller's pod
-	node    *callerNode // nil unless the caller is a node agent
-}
-
-// PodNames returns the DNS names of all these pods, or nil while the list would be incomplete. The channel is closed
-// when the names may have changed.
-func (p *callerPods) PodNames() (*chanceryv1.PodNames, <-chan struct{}) {
-	changed := p.names.PodsChanged()
-	hashes := [][]byte{p.own}
-	if p.node != nil {
-		list, _ := p.node.Pods()
-		if list.GetError() != "" {
-			return nil, changed
-		}
-		for _, pod := range list.GetPods() {
-			if hash := PodHash(p.cluster, pod.GetUid()); !slices.Equal(hash, p.own) {
-				hashes = append(hashes, hash)
-			}
-		}
-	}
-	all := new(chanceryv1.PodNames)
-	for _, hash := range hashes {
-		dns, _, failure := p.names.OfPod(p.cluster, hash)
-		if failure != nil {
-			return nil, changed
-		}
-		if len(dns) > 0 {
-			all.Pods = append(all.Pods, &chanceryv1.PodNames_Pod{PodHash: hash, DnsNames: dns})
-		}
-	}
-	return all, changed
 }

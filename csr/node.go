@@ -26,18 +26,18 @@ const noNodeAgents = "the cluster does not support node agents"
 
 // podIdentity authorizes a node agent's request for one pod. The certificate is bound to that pod and follows a
 // migration's plan, as if the pod had requested it.
-func (s *Service) podIdentity(
+func (gr *grantor) podIdentity(
 	ctx context.Context, call *IssuerCall, c caller, id trust.ID, uid string,
 ) (grant, *Denial) {
 	namespace, account, ok := id.Workload()
 	if !ok || id.Reserved() {
 		return grant{}, notAllowed("%s is not a workload identity", id)
 	}
-	cluster, ok := s.clusters[c.Cluster].Cluster.(NodeCluster)
+	cluster, ok := gr.clusters[c.Cluster].Cluster.(NodeCluster)
 	if !ok {
 		return grant{}, &Denial{Code: codes.PermissionDenied, Reason: ReasonNoPodWatch, Detail: noNodeAgents}
 	}
-	if d := s.notRevoked(c.ID, nil); d != nil {
+	if d := gr.validity.notRevoked(c.ID, nil); d != nil {
 		return grant{}, d
 	}
 	if err := cluster.PodOnNode(ctx, c.Caller, namespace, account, uid); err != nil {
@@ -46,17 +46,4 @@ func (s *Service) podIdentity(
 	return planned(call, id, &ca.Attestation{
 		Cluster: c.Cluster, Node: c.Node, PodHash: PodHash(c.Cluster, uid), Time: c.AttestedAt,
 	})
-}
-
-// callerNode implements hub.Node for one caller.
-type callerNode struct {
-	cluster Cluster
-	caller  Caller
-}
-
-func (n *callerNode) Pods() (*chanceryv1.NodePods, <-chan struct{}) {
-	if cluster, ok := n.cluster.(NodeCluster); ok {
-		return cluster.NodePods(n.caller)
-	}
-	return &chanceryv1.NodePods{Error: noNodeAgents}, nil
 }

@@ -30,28 +30,3 @@ type RefusedRequest struct {
 	PodHash   []byte // of the pod that the request named, or else of the caller's; may be empty
 	Denial    *Denial
 }
-
-func (s *Service) observeIssued(c caller, g grant, r certRequest, leaf evidence.Leaf) {
-	if s.observer != nil {
-		s.observer.IssuedToAgent(AgentCertificate{c.Caller, g.id, leaf, g.att.PodHash, r.pod != ""})
-	}
-}
-
-func (s *Service) observeRefused(c caller, asked string, d *Denial) {
-	if s.observer == nil {
-		return
-	}
-	r := RefusedRequest{c.Caller, c.remote, asked, c.attestation.PodHash, d}
-	if c.forPod != "" {
-		r.PodHash = PodHash(c.Cluster, c.forPod)
-	}
-	s.observer.Refused(r)
-}
-
-// pod returns NAMESPACE/NAME of the pod of the caller's token, or "".
-func (c caller) pod() string {
-	if c.PodName == "" {
-		return ""
-	}
-	return c.Namespace + "/" + c.PodName
-}

@@ -34,9 +34,17 @@ type OutageCluster interface {
 	UntilCutOff() context.Context
 }
 
+// router sends clients to other replicas while this one is cut off or behind. It is safe for concurrent use.
+type router struct {
+	clusters      clusterSet
+	agents        *hub.Hub       // knows whether this replica is behind
+	authenticator *authenticator // reads the marks of redirected calls
+	maxAge        time.Duration  // of connections
+}
+
 // redirect returns an error if the caller prefers a synced replica and this one is behind, or cut off from the caller's
 // cluster. That is routing rather than a refusal, so it is neither logged nor counted.
-func (s *Service) redirect(ctx context.Context) error {
+func (r *router) redirect(ctx context.Context) error {
 	if len(metadata.ValueFromIncomingContext(ctx, syncwire.PreferSyncedHeader)) == 0 {
 		return nil
 	}
@@ -44,35 +52,35 @@ func (s *Service) redirect(ctx context.Context) error {
 	if v := metadata.ValueFromIncomingContext(ctx, "clusterid"); len(v) > 0 {
 		name = v[0]
 	}
-	_, config, _ := s.cluster(name) // authentication reports an unknown cluster
+	_, config, _ := r.clusters.named(name) // authentication reports an unknown cluster
 	cause := isBehind
 	if cluster, ok := config.Cluster.(OutageCluster); ok && cluster.CutOff() {
 		cause = lostAPIServer
-	} else if !s.agents.Standing().Behind() {
+	} else if !r.agents.Standing().Behind() {
 		return nil
 	}
-	s.takeRedirectedMark(ctx)
+	r.authenticator.takeRedirectedMark(ctx)
 	d := &Denial{Code: codes.Unavailable, Reason: ReasonCutOff}
 	return d.status(cause)
 }
 
 // streamAge returns the maximum age of a caller's new Sync stream.
-func (s *Service) streamAge(c caller) time.Duration {
-	if cluster, ok := s.clusters[c.Cluster].Cluster.(OutageCluster); ok && cluster.CutOff() {
-		return min(s.maxAge, cutOffStreamAge)
+func (r *router) streamAge(c caller) time.Duration {
+	if cluster, ok := r.clusters[c.Cluster].Cluster.(OutageCluster); ok && cluster.CutOff() {
+		return min(r.maxAge, cutOffStreamAge)
 	}
-	return s.maxAge
+	return r.maxAge
 }
 
 // onCutOff arranges for f to be called when this replica next hands its agents over to other replicas, or is cut off
 // from the API server of the caller's cluster. f gets the error that tells an agent to reconnect. stop cancels the
 // arrangement.
-func (s *Service) onCutOff(c caller, f func(error)) (stop func()) {
+func (r *router) onCutOff(c caller, f func(error)) (stop func()) {
 	move := func(when context.Context, cause string) func() bool {
 		return context.AfterFunc(when, func() { f(hub.Move(cause + "; reconnect")) })
 	}
-	stopBehind := move(s.agents.Standing().UntilHandOver(), isBehind)
-	cluster, ok := s.clusters[c.Cluster].Cluster.(OutageCluster)
+	stopBehind := move(r.agents.Standing().UntilHandOver(), isBehind)
+	cluster, ok := r.clusters[c.Cluster].Cluster.(OutageCluster)
 	if !ok {
 		return func() { stopBehind() }
 	}
@@ -82,8 +90,16 @@ func (s *Service) onCutOff(c caller, f func(error)) (stop func()) {
 
 // untilCutOff returns the stream with a context that is canceled at the next handover or outage, so that the agent
 // moves to a synced replica if there is any. The cause is the error to return.
-func (s *Service) untilCutOff(c caller, g grpc.ServerStream) (_ grpc.ServerStream, release func()) {
+func (r *router) untilCutOff(c caller, g grpc.ServerStream) (_ grpc.ServerStream, release func()) {
 	ctx, cancel := context.WithCancelCause(g.Context())
-	stop := s.onCutOff(c, cancel)
+	stop := r.onCutOff(c, cancel)
 	return streamWithContext{g, ctx}, func() { stop(); cancel(nil) }
 }
+
+// streamWithContext is a stream whose context has been replaced.
+type streamWithContext struct {
+	grpc.ServerStream
+	ctx context.Context
+}
+
+func (s streamWithContext) Context() context.Context { return s.ctx }

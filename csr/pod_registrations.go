@@ -18,12 +18,12 @@ type registeringCluster interface {
 
 // podRegistration authorizes a node agent's request for one of a pod's registrations. The agent must also be entitled
 // to the pod's service account, and that must not be revoked.
-func (s *Service) podRegistration(ctx context.Context, call *IssuerCall, c caller, r certRequest) (grant, *Denial) {
+func (gr *grantor) podRegistration(ctx context.Context, call *IssuerCall, c caller, r certRequest) (grant, *Denial) {
 	id, err := call.ParseID(r.identity)
 	if err != nil {
 		return grant{}, notAllowed("%v", err)
 	}
-	cluster, ok := s.clusters[c.Cluster].Cluster.(registeringCluster)
+	cluster, ok := gr.clusters[c.Cluster].Cluster.(registeringCluster)
 	if !ok {
 		return grant{}, &Denial{Code: codes.PermissionDenied, Reason: ReasonNoPodWatch, Detail: noNodeAgents}
 	}
@@ -35,9 +35,9 @@ func (s *Service) podRegistration(ctx context.Context, call *IssuerCall, c calle
 	if err != nil {
 		return grant{}, notAllowed("%v", err)
 	}
-	ofAccount, d := s.podIdentity(ctx, call, c, account, r.pod)
+	ofAccount, d := gr.podIdentity(ctx, call, c, account, r.pod)
 	if d == nil {
-		d = s.notRevoked(account, nil)
+		d = gr.validity.notRevoked(account, nil)
 	}
 	if d != nil {
 		return grant{}, d

@@ -40,11 +40,11 @@ func TestEvictedMachinesDoNotFloodTheAuditLog(t *testing.T) {
 		s, audited := auditedService(t)
 		for range 24 * 120 { // ten machines ask twice a minute for a day
 			for host := range 10 {
-				s.denied(caller{remote: fmt.Sprintf("192.0.2.%d:1", host)}, "", unauthenticated(ReasonMachineUnknown, "no"))
+				s.outcomes.denied(caller{remote: fmt.Sprintf("192.0.2.%d:1", host)}, "", unauthenticated(ReasonMachineUnknown, "no"))
 			}
 			time.Sleep(30 * time.Second)
 		}
-		s.denied(caller{remote: "192.0.2.1:1"}, "", unauthenticated(ReasonNoCredential, "another caller"))
+		s.outcomes.denied(caller{remote: "192.0.2.1:1"}, "", unauthenticated(ReasonNoCredential, "another caller"))
 		time.Sleep(2 * time.Hour)
 		text := audited()
 		if lines := bytes.Count(text, []byte("\n")); lines > 250 || !bytes.Contains(text, []byte("another caller")) ||
@@ -58,9 +58,9 @@ func TestUnauthenticatedRefusalsAreSummarized(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, audited := auditedService(t)
 		for range 10_000 {
-			s.denied(caller{}, "", unauthenticated(ReasonNoCredential, "none"))
+			s.outcomes.denied(caller{}, "", unauthenticated(ReasonNoCredential, "none"))
 		}
-		s.denied(caller{remote: "192.0.2.1:1"}, "", unauthenticated(ReasonNoCredential, "another host"))
+		s.outcomes.denied(caller{remote: "192.0.2.1:1"}, "", unauthenticated(ReasonNoCredential, "another host"))
 		time.Sleep(2 * time.Minute)
 		text := audited()
 		if lines := bytes.Count(text, []byte("\n")); lines != 22 ||

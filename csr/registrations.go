@@ -27,20 +27,20 @@ type Registrations interface {
 
 // registeredIdentity authorizes every request of a machine, and every request that names a registration. The identity
 // follows a migration's plan. Revoking a machine's own identity also stops it from obtaining those of its workloads.
-func (s *Service) registeredIdentity(call *IssuerCall, c caller, r certRequest) (grant, *Denial) {
+func (gr *grantor) registeredIdentity(call *IssuerCall, c caller, r certRequest) (grant, *Denial) {
 	switch {
-	case c.Machine == "" || s.registrations == nil:
+	case c.Machine == "" || gr.registrations == nil:
 		return grant{}, notAllowed("%s is not an enrolled machine, so it cannot request a registration", c.ID)
 	case r.pod != "":
 		return grant{}, notAllowed("machine %s cannot request the identity of a pod", c.Machine)
 	}
-	if d := s.notRevoked(c.ID, nil); d != nil {
+	if d := gr.validity.notRevoked(c.ID, nil); d != nil {
 		return grant{}, d
 	}
 	registration := cmp.Or(r.registration, MachineRegistration)
-	id, ok := s.registrations.Identity(c.Machine, c.MachineUID, registration)
+	id, ok := gr.registrations.Identity(c.Machine, c.MachineUID, registration)
 	var terms Terms
-	if source, has := s.registrations.(TermsSource); has && ok {
+	if source, has := gr.registrations.(TermsSource); has && ok {
 		terms, ok = source.Terms(registration)
 	}
 	if !ok {
@@ -72,31 +72,4 @@ func registeredAs(call *IssuerCall, c caller, r certRequest, id trust.ID) (grant
 		return exactly(call, asked, &c.attestation)
 	}
 	return planned(call, id, &c.attestation)
-}
-
-// machineOf returns the machine of a Sync stream, or nil if the caller is not one.
-func (s *Service) machineOf(c caller) hub.Machine {
-	if c.Machine == "" || s.registrations == nil {
-		return nil
-	}
-	return callerMachine{s.registrations, c.Machine, c.MachineUID}
-}
-
-// callerMachine implements hub.Machine: it supplies the registrations of the machine that has opened a Sync stream.
-type callerMachine struct {
-	source    Registrations
-	name, uid string
-}
-
-func (m callerMachine) Registrations() (*chanceryv1.MachineRegistrations, <-chan struct{}) {
-	return m.source.Of(m.name, m.uid)
-}
-
-// Advanced implements hub.Advancing. The channel is closed when the source uses a newer version, even if the machine's
-// registrations are the same. It is nil if the source does not report that.
-func (m callerMachine) Advanced() <-chan struct{} {
-	if source, ok := m.source.(hub.Advancing); ok {
-		return source.Advanced()
-	}
-	return nil
 }

@@ -5,23 +5,17 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"runtime/debug"
 	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/health"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
-	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/reflection"
-	"google.golang.org/grpc/status"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/csr/admission"
 	"github.com/chancery-project/chancery/internal/limits"
 	"github.com/chancery-project/chancery/sync/hub"
 	"github.com/chancery-project/chancery/trust"
@@ -64,26 +58,28 @@ type Server struct {
 	stopping atomic.Bool
 }
 
-// NewServer returns a server that presents the certificate from own and also serves the additional APIs (see
+// NewServer returns a server that presents the current certificate and also serves the additional APIs (see
 // Service.Method). Health is NOT_SERVING until SetReady.
-func NewServer(s *Service, own func() *trust.Identity, more ...*grpc.ServiceDesc) *Server {
-	g := s.newGRPC(s.credentials(own), s.methodLimits(), grpc.ForceServerCodecV2(hub.NewCodec()),
-		grpc.MaxConcurrentStreams(maxStreams))
+func NewServer(s *Service, certificate func() *trust.Identity, more ...*grpc.ServiceDesc) *Server {
+	g := s.listeners.newGRPC(s.listeners.credentials(certificate), methodLimits(s.streams),
+		grpc.ForceServerCodecV2(hub.NewCodec()), grpc.MaxConcurrentStreams(maxStreams))
 	h := health.NewServer()
 	h.SetServingStatus("", healthpb.HealthCheckResponse_NOT_SERVING)
 	healthpb.RegisterHealthServer(g, h)
-	g.RegisterService(s.istioService(), nil)
-	g.RegisterService(s.nativeService(), nil)
+	g.RegisterService(s.istio.desc(), nil)
+	g.RegisterService(s.native.desc(), nil)
 	for _, desc := range more {
 		g.RegisterService(desc, nil)
 	}
 	reflection.Register(g)
-	return &Server{grpc: g.Server, health: h, agents: s.agents, nodes: s.nodes.stopping, delay: s.drainDelay}
+	return &Server{
+		grpc: g.Server, health: h, agents: s.pipeline.Agents, nodes: s.streams.stopping, delay: s.listeners.drainDelay,
+	}
 }
 
 // methodLimits returns the limits of the main listener's methods. Each group that needs no authentication has its own
 // slots, so that none can starve another. The other methods authenticate before they read a message.
-func (s *Service) methodLimits() func(string) limits.Method {
+func methodLimits(streams *checkedStreams) func(string) limits.Method {
 	enrollments := limits.NewSlots(MaxPublicCalls, "enrollments")
 	bundles := limits.NewSlots(MaxPublicCalls, "calls of this method")
 	siblings := limits.NewSlots(MaxPublicCalls, "calls of this method")
@@ -101,33 +97,11 @@ func (s *Service) methodLimits() func(string) limits.Method {
 			return limits.Method{Message: maxMessage, Broadcast: true}
 		case strings.HasPrefix(service, "grpc."):
 			return limits.Method{Message: maxPublicMessage, Slots: standard}
-		case slices.Contains(s.nodes.services, service):
+		case slices.Contains(streams.services, service):
 			return limits.Method{Message: maxNodeMessage, Broadcast: true}
 		}
 		return limits.Method{Message: maxMessage, Broadcast: name == chanceryv1.Issuance_Sync_FullMethodName}
 	}
-}
-
-// newGRPC returns a server with the limits that all listeners share.
-func (s *Service) newGRPC(
-	creds credentials.TransportCredentials, methods func(string) limits.Method, options ...grpc.ServerOption,
-) *limits.Server {
-	return limits.NewServer(limits.Config{
-		Credentials: admission.LimitHandshakes(creds, admission.HandshakeConfig{Refused: s.metrics.handshakes.Inc}),
-		Method:      methods, Budget: budget, Logger: s.logger,
-	}, append(options,
-		grpc.MaxHeaderListSize(maxHeaders),
-		grpc.ConnectionTimeout(10*time.Second),
-		grpc.KeepaliveParams(keepalive.ServerParameters{
-			MaxConnectionIdle: 30 * time.Minute, Time: time.Minute, Timeout: 20 * time.Second,
-			MaxConnectionAge: s.maxAge, MaxConnectionAgeGrace: ageGrace,
-		}),
-		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: 20 * time.Second,
-			PermitWithoutStream: true}),
-		grpc.WriteBufferSize(writeBuffer),
-		grpc.NumStreamWorkers(streamWorkers),
-		grpc.ChainStreamInterceptor(s.recoverPanic),
-	)...)
 }
 
 // SetReady sets the status of the health service.
@@ -164,30 +138,4 @@ func (s *Server) Run(ctx context.Context, l net.Listener) error {
 		return fmt.Errorf("serving on %s: %w", l.Addr(), err)
 	}
 	return nil
-}
-
-// recoverPanic turns a panic into an error of the request that caused it.
-func (s *Service) recoverPanic(
-	srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, handle grpc.StreamHandler,
-) (err error) {
-	defer s.recovered(info.FullMethod, &err)
-	return handle(srv, stream)
-}
-
-// recoverUnary is recoverPanic for unary handlers.
-func (s *Service) recoverUnary(
-	ctx context.Context, request any, info *grpc.UnaryServerInfo, handle grpc.UnaryHandler,
-) (_ any, err error) {
-	defer s.recovered(info.FullMethod, &err)
-	return handle(ctx, request)
-}
-
-// recovered logs a panic, and sets err to an internal error. It calls recover, so it must be deferred directly.
-func (s *Service) recovered(method string, err *error) {
-	if p := recover(); p != nil {
-		s.metrics.panics.Inc()
-		s.logger.Error("request handler panicked",
-			"method", method, "reason", fmt.Sprint(p), "stack", string(debug.Stack()))
-		*err = status.Error(codes.Internal, "internal error; see the server's log")
-	}
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/revocation"
 	"github.com/chancery-project/chancery/csr/admission"
-	"github.com/chancery-project/chancery/rotate/evidence"
+	"github.com/chancery-project/chancery/csr/signing"
 	"github.com/chancery-project/chancery/sync/hub"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -81,41 +81,29 @@ type Config struct {
 	DerivesNames func() bool
 }
 
-// Service answers certificate requests. Its methods are safe for concurrent use.
+// Service answers certificate requests. It only joins its parts. Its methods are safe for concurrent use.
 type Service struct {
-	authority   Authority
-	distributor Distributor
-	aliases     []trust.Domain
-	profile     *ca.Profile
-	clusters    map[string]ClusterConfig
-	machines    Machines // may be nil
-	admission   *admission.Admission
-	log         *audit.Log
-	sampler     *ca.Sampler
-	logger      *slog.Logger
-	metrics     *Metrics
-	denials     RefusalRate   // limits audit records of denials of authenticated callers
-	anonymous   RefusalRate   // limits those of unauthenticated callers
-	unlogged    RefusalCounts // summarizes the denials that exceed a limit
-	// Machines that are not enrolled keep asking. They have a slower rate and summary, and so hide no other caller.
-	unenrolled       RefusalRate
-	unenrolledCounts RefusalCounts
-	faults           RefusalRate // limits audit records of server errors
-	chains           IssuerCache
-	bundles          *Bundles
-	agents           *hub.Hub         // serves the Sync streams
-	ledger           *evidence.Ledger // tracks who holds which certificates, for the gates of rotations
-	maxAge           time.Duration    // of connections
-	drainDelay       time.Duration
-	oldRoot          OldRoot // may be nil
-	minTLS           uint16
-	nodes            nodeStreams
+	// The steps of an issuance, in their order; see issue.go.
+	issuers       *issuerSource
+	authenticator *authenticator
+	admitter      *admitter
+	authorizer    *authorizer
+	pipeline      signing.Pipeline
+	recorder      *recorder
 
-	registrations  Registrations
-	machineProfile *ca.Profile // for machines, and for the registrations of pods
-	observer       Observer    // may be nil
-	names          Names       // may be nil
-	derivesNames   func() bool // may be nil
+	// What the steps share with the other APIs.
+	clusters clusterSet
+	validity *validity
+	grantor  *grantor
+	outcomes *outcomeLog
+	router   *router
+	jwts     jwtSigner
+
+	// What NewServer serves.
+	istio     *istioAPI
+	native    *nativeAPI
+	streams   *checkedStreams
+	listeners *listenerConfig
 }
 
 // NewService returns a service.
@@ -129,23 +117,65 @@ func NewService(c Config) (*Service, error) {
 	if c.MaxConnectionAge <= 0 {
 		c.MaxConnectionAge = hub.DefaultMaxAge
 	}
+	s := newSteps(&c)
+	addAPIs(s, &c)
+	c.Agents.SetAdmissionRate(c.Admission.Global.PerSecond)
+	live := &liveness{clusters: s.clusters, distributor: c.Distributor, machines: c.Machines}
+	ledger := c.Agents.Ledger()
+	ledger.WatchPods(live.running)
+	ledger.WatchExclusions(live.excluded)
+	ledger.WatchNodes(live)
+	return s, nil
+}
+
+// newSteps returns a service with the parts that issue.
+func newSteps(c *Config) *Service {
 	s := &Service{
-		authority: c.Authority, distributor: c.Distributor, agents: c.Agents, ledger: c.Agents.Ledger(),
-		maxAge: c.MaxConnectionAge, drainDelay: c.DrainDelay, oldRoot: c.OldRoot, minTLS: c.MinTLSVersion,
-		bundles: c.Bundles, machines: c.Machines, registrations: c.Registrations, observer: c.Observer,
-		names: c.Names, derivesNames: c.DerivesNames, aliases: c.Aliases, profile: c.Profile, clusters: c.Clusters,
-		admission: admission.New(c.Admission),
-		log:       c.Log, sampler: c.Sampler, logger: c.Logger, metrics: c.Metrics,
-		denials: NewRefusalRate(time.Second, 1000), faults: NewRefusalRate(time.Second, 1000),
-		anonymous:  NewRefusalRate(time.Minute, 100),
-		unenrolled: NewRefusalRate(12*time.Minute, 100), unenrolledCounts: RefusalCounts{Hourly: true},
+		issuers:  &issuerSource{authority: c.Authority, ledger: c.Agents.Ledger()},
+		pipeline: signing.Pipeline{Agents: c.Agents, Sampler: c.Sampler},
+		recorder: &recorder{clusters: c.Clusters, logger: c.Logger, observer: c.Observer},
+		clusters: c.Clusters,
+		validity: &validity{authority: c.Authority, distributor: c.Distributor, machines: c.Machines},
+		outcomes: newOutcomeLog(c),
+		jwts:     jwtSigner{log: c.Log, revocations: c.Distributor},
+	}
+	s.authenticator = &authenticator{
+		authority: c.Authority, clusters: s.clusters, machines: c.Machines, validity: s.validity, agents: c.Agents,
+		outcomes: s.outcomes,
+	}
+	s.admitter = &admitter{
+		admission: admission.New(c.Admission), authority: c.Authority, agents: c.Agents, clusters: s.clusters,
+		validity: s.validity, panics: panicGuard{c.Metrics, c.Logger},
+	}
+	s.grantor = &grantor{clusters: s.clusters, registrations: c.Registrations, validity: s.validity}
+	s.authorizer = &authorizer{
+		grantor: s.grantor, validity: s.validity, issuers: s.issuers, clusters: s.clusters, outcomes: s.outcomes,
+		aliases: c.Aliases, profile: c.Profile, names: c.Names, derivesNames: c.DerivesNames,
 	}
 	if c.Profile != nil {
-		s.machineProfile = c.Profile.ForMachines()
+		s.authorizer.machineProfile = c.Profile.ForMachines()
 	}
-	s.agents.SetAdmissionRate(c.Admission.Global.PerSecond)
-	s.ledger.WatchPods(s.running)
-	s.ledger.WatchExclusions(s.excluded)
-	s.ledger.WatchNodes(nodes{s})
-	return s, nil
+	return s
+}
+
+// addAPIs gives a service the parts that serve gRPC.
+func addAPIs(s *Service, c *Config) {
+	s.router = &router{clusters: s.clusters, agents: c.Agents, authenticator: s.authenticator, maxAge: c.MaxConnectionAge}
+	s.istio = &istioAPI{issue: s.issue, outcomes: s.outcomes}
+	s.native = &nativeAPI{
+		issue: s.issue, router: s.router, outcomes: s.outcomes, distributor: c.Distributor, bundles: c.Bundles,
+		sync: &syncAPI{
+			agents: c.Agents, router: s.router, authenticator: s.authenticator, validity: s.validity,
+			outcomes: s.outcomes, clusters: s.clusters, registrations: c.Registrations, names: c.Names,
+		},
+	}
+	s.streams = &checkedStreams{
+		authenticator: s.authenticator, validity: s.validity, clusters: s.clusters, router: s.router,
+		outcomes: s.outcomes,
+	}
+	s.listeners = &listenerConfig{
+		maxAge: c.MaxConnectionAge, drainDelay: c.DrainDelay, minTLS: c.MinTLSVersion, oldRoot: c.OldRoot,
+		distributor: c.Distributor, ledger: c.Agents.Ledger(), observer: c.Observer, metrics: c.Metrics,
+		logger: c.Logger, panics: panicGuard{c.Metrics, c.Logger},
+	}
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/revocation"
 	"github.com/chancery-project/chancery/csr"
+	"github.com/chancery-project/chancery/rotate/evidence"
 	"github.com/chancery-project/chancery/sync/hub"
 )
 
@@ -16,6 +17,12 @@ func (p *podCluster) PodGone(hash []byte) bool {
 	_, ok := p.find(func(x pod) bool { return bytes.Equal(csr.PodHash(p.name, x.uid), hash) })
 	return len(hash) > 0 && !ok
 }
+
+// The rest of csr.PodIndex knows nothing.
+func (*podCluster) Running([]byte, string, string) (running, known bool) { return false, false }
+func (*podCluster) NodeKey(string) uint32                                { return 0 }
+func (*podCluster) NodeGivenUp(string) bool                              { return false }
+func (*podCluster) GoneWithNode(evidence.Placement) bool                 { return false }
 
 func TestSyncEndsWithItsCredential(t *testing.T) {
 	t.Parallel()

@@ -26,17 +26,17 @@ const closeDelay = time.Second
 
 // credentials returns the TLS credentials of the main listener. They report each client that rejects the server's
 // certificate to the ledger, and to the observer if that is a HandshakeObserver.
-func (s *Service) credentials(own func() *trust.Identity) credentials.TransportCredentials {
-	failed := s.ledger.Failed
-	if o, ok := s.observer.(HandshakeObserver); ok {
+func (l *listenerConfig) credentials(current func() *trust.Identity) credentials.TransportCredentials {
+	failed := l.ledger.Failed
+	if o, ok := l.observer.(HandshakeObserver); ok {
 		failed = func(remote, reason string) {
-			s.ledger.Failed(remote, reason)
+			l.ledger.Failed(remote, reason)
 			if strings.Contains(reason, "certificate") { // crypto/tls exposes a received alert only as text
 				o.CertificateRejected(remote)
 			}
 		}
 	}
-	return observed{credentials.NewTLS(s.tlsConfig(own)), failed, "replace its copy of the roots, CA_ROOT_CA"}
+	return observed{credentials.NewTLS(l.tlsConfig(current)), failed, "replace its copy of the roots, CA_ROOT_CA"}
 }
 
 // HandshakeObserver is an optional interface of an Observer.
@@ -48,22 +48,22 @@ type HandshakeObserver interface {
 
 // tlsConfig presents the server's certificate. During a root rotation, clients get the certificate under the old root,
 // because they may verify the server with a copy of the roots. Agents that follow the bundle announce that by ALPN, and
-// get the current certificate, from own.
-func (s *Service) tlsConfig(own func() *trust.Identity) *tls.Config {
-	config := trust.ServerTLS(own)
-	config.MinVersion = cmp.Or(s.minTLS, config.MinVersion)
+// get the current certificate.
+func (l *listenerConfig) tlsConfig(current func() *trust.Identity) *tls.Config {
+	config := trust.ServerTLS(current)
+	config.MinVersion = cmp.Or(l.minTLS, config.MinVersion)
 	config.GetCertificate = func(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
 		var id *trust.Identity
-		if s.oldRoot != nil && !slices.Contains(hello.SupportedProtos, chanceryv1.ALPNFollowsBundle) {
-			id = s.oldRoot.Outgoing()
+		if l.oldRoot != nil && !slices.Contains(hello.SupportedProtos, chanceryv1.ALPNFollowsBundle) {
+			id = l.oldRoot.Outgoing()
 		}
-		if id = cmp.Or(id, own()); id == nil {
+		if id = cmp.Or(id, current()); id == nil {
 			return nil, errors.New("no server certificate yet")
 		}
 		if addr, ok := hello.Conn.LocalAddr().(connAddr); ok {
 			addr.conn.presented = id
 		}
-		return endorsement.Attach(id.TLSCertificate(), hello, s.distributor.Endorse), nil
+		return endorsement.Attach(id.TLSCertificate(), hello, l.distributor.Endorse), nil
 	}
 	return config
 }

@@ -17,7 +17,7 @@ func (withoutIssuers) Issuers() (*authority.Pair, error) { return nil, errors.Ne
 
 // A final denial would keep the caller from trying another replica.
 func TestAReplicaWithoutIssuersJudgesNoCertificate(t *testing.T) {
-	s := &Service{authority: withoutIssuers{}}
+	s := &validity{authority: withoutIssuers{}}
 	if _, _, d := s.verifyWorkload(nil); d == nil || d.Reason != ReasonNotReady {
 		t.Errorf("got %v", d)
 	}

@@ -141,7 +141,7 @@ func standIn(c *csr.Config) *csrtest.Authority       { return c.Authority.(*csrt
 
 // withPods lets the cluster Kubernetes know its pods.
 func withPods(w *world, c *csr.Config) {
-	c.Clusters = map[string]csr.ClusterConfig{"Kubernetes": {Cluster: w.pods}}
+	c.Clusters = map[string]csr.ClusterConfig{"Kubernetes": {Cluster: w.pods, Pods: w.pods}}
 }
 
 func (w *world) serve() {

@@ -3,8 +3,8 @@
 // registration authority. The Controller watches the objects and writes their status, and the Service connects both to
 // the server. The config group is `signing`.
 //
-// These certificates take the same path as all others (Prepare, audit log, token, Issue), subject to revocations and
-// taints. The ledger counts each until it expires, because its holder acknowledges nothing.
+// These certificates take the same path as all others (package csr/signing), subject to revocations and taints.
+// The ledger counts each until it expires, because its holder acknowledges nothing.
 //
 // A refusal is final only if the request can never succeed. Transient errors are not written to the request, because
 // Denied and Failed are terminal conditions.

@@ -43,14 +43,11 @@ type Env struct {
 	DerivesNames func() bool
 }
 
-// Service signs Kubernetes certificate requests. A nil Service does nothing.
+// Service signs Kubernetes certificate requests.
 type Service struct{ controller *Controller }
 
-// Open creates the signer without contacting the API server. A nil Settings returns nil.
+// Open creates the signer without contacting the API server.
 func (p *Settings) Open(e Env) (*Service, error) {
-	if p == nil {
-		return nil, nil
-	}
 	signer := NewSigner(SignerConfig{
 		Env: e, Cluster: p.cluster.Name, PodLifetime: p.lifetime, Requesters: p.requesters, Root: p.root,
 	})
@@ -64,17 +61,11 @@ func (p *Settings) Open(e Env) (*Service, error) {
 
 // Run signs until ctx is canceled.
 func (s *Service) Run(ctx context.Context) error {
-	if s == nil {
-		return nil
-	}
 	return s.controller.Run(ctx)
 }
 
-// Problems is the health check of signing. s may be nil.
+// Problems is the health check of signing.
 func (s *Service) Problems() []health.Finding {
-	if s == nil {
-		return nil
-	}
 	all := s.controller.Failures()
 	var out []string
 	for _, name := range slices.Sorted(maps.Keys(all)) {

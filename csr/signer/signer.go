@@ -6,17 +6,18 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/csr"
+	"github.com/chancery-project/chancery/csr/signing"
 	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/random"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/rotate/evidence"
 	"github.com/chancery-project/chancery/trust"
-	"github.com/chancery-project/chancery/trust/pki"
 )
 
 // The API's limits on the lifetime of pod certificates, and on their refresh time.
@@ -41,6 +42,7 @@ type SignerConfig struct {
 // Signer signs Kubernetes certificate requests. Its methods are safe for concurrent use.
 type Signer struct {
 	config   SignerConfig
+	pipeline signing.Pipeline
 	chains   csr.ChainCache
 	denials  csr.RefusalRate
 	unlogged csr.RefusalCounts
@@ -48,7 +50,10 @@ type Signer struct {
 
 // NewSigner returns a signer.
 func NewSigner(c SignerConfig) *Signer {
-	return &Signer{config: c, denials: csr.NewRefusalRate(time.Second, 1000)}
+	return &Signer{
+		config: c, pipeline: signing.Pipeline{Agents: c.Agents, Sampler: c.Sampler},
+		denials: csr.NewRefusalRate(time.Second, 1000),
+	}
 }
 
 // API labels the certificates that this package issues, as distinct from those of the APIs in csr.
@@ -116,41 +121,48 @@ func (s *Signer) sign(ctx context.Context, o issueRequest) (*Signed, *Refusal) {
 		r := s.chains.Of(issuer, s.config.Agents.Ledger())
 		return r, r.Calls()
 	})
-	defer shared.Leave()
 	switch {
 	case errors.Is(err, ca.ErrName):
 		return nil, refusalOf(err)
 	case err != nil:
 		return nil, transient(csr.ReasonNotReady, "%v", err)
 	}
+	defer shared.Leave()
 	if s.config.Revocations.Revoked().Identity(id.String()) {
 		return nil, transient(csr.ReasonRevoked, "%s is revoked; it gets no certificate until an admin restores it", id)
 	}
-	issuer := shared.Issuer()
-	draft, err := s.draft(issuer, o, id)
-	if err != nil {
-		return nil, refusalOf(err)
+	template := s.template(o, id)
+	name := id.String()
+	order := &signing.Order{
+		API: API, ID: id, Issuer: shared.Issuer(), Template: template,
+		Recipient: silentClient{shared, evidence.Client{
+			Cluster: s.config.Cluster, Identity: name, Caller: name, Location: o.node, Remote: o.requester.CredentialID,
+		}},
 	}
-	switch until, err := s.config.Agents.Ledger().Reserve(ctx, draft.Certificate().NotAfter); {
-	case err != nil:
-		return nil, transient(csr.ReasonNotReady, "%v", err)
-	case !until.IsZero(): // its expiry could not be announced to the other replicas
-		issuer = issuer.Until(until)
-		if draft, err = s.draft(issuer, o, id); err != nil {
-			return nil, refusalOf(err)
-		}
+	s.pipeline.Sign(ctx, slices.Values([]*signing.Order{order}), signing.Unpaced{})
+	if order.Err != nil {
+		return nil, refusalOf(order.Err)
 	}
-	leaf := draft.Certificate()
-	token, err := draft.Prepare()
-	if err != nil {
-		return nil, refusalOf(err)
-	}
-	cert, err := issuer.Issue(ctx, token)
-	if err != nil {
-		return nil, refusalOf(err)
-	}
-	s.recordIssued(o, id, cert, shared)
-	return s.result(o, id, cert, leaf, shared.Issuer()), nil
+	return result(o, id, order.Certificate, template.draft.Certificate(), shared.Issuer()), nil
+}
+
+// template describes the certificate of a request, for the identity in its issuer's trust domain.
+func (s *Signer) template(o issueRequest, id trust.ID) *boundedTemplate {
+	r := ca.Request{ID: id, PublicKey: o.key, TTL: o.ttl, Attestation: o.attestation, Requester: o.requester}
+	r.DeriveName = s.config.DerivesNames != nil && s.config.DerivesNames()
+	return &boundedTemplate{profile: s.config.Profile, request: r, minLifetime: o.minLifetime, maxLifetime: o.maxLifetime}
+}
+
+// silentClient is the holder of a certificate from this package. Rotations wait until the certificate expires, because
+// there is no evidence of when a pod starts to use the next one.
+type silentClient struct {
+	chains *csr.Chains // of the certificate's issuer
+	client evidence.Client
+}
+
+// Record implements signing.Recipient.
+func (c silentClient) Record(_ context.Context, ledger *evidence.Ledger, cert *ca.Certificate) {
+	ledger.ToClient(c.client, c.chains.Leaf(cert))
 }
 
 // issuerFor returns the issuer for a request, and the identity in that issuer's trust domain. An error that wraps
@@ -170,53 +182,8 @@ func (s *Signer) issuerFor(o issueRequest) (*ca.Issuer, trust.ID, error) {
 	return issuer, o.id, err
 }
 
-// recordIssued records a certificate. Rotations wait until it expires, because there is no evidence of when a pod
-// starts to use the next one.
-func (s *Signer) recordIssued(o issueRequest, id trust.ID, cert *ca.Certificate, shared *csr.Chains) {
-	s.config.Sampler.Offer(cert)
-	name := id.String()
-	s.config.Agents.Issued(API, name, cert.NotAfter)
-	s.config.Agents.Ledger().ToClient(evidence.Client{
-		Cluster: s.config.Cluster, Identity: name, Caller: name, Location: o.node, Remote: o.requester.CredentialID,
-	}, shared.Leaf(cert))
-}
-
-// draft drafts the certificate. The bounds on its lifetime include the backdating, which only a draft reveals. So draft
-// corrects the TTL and tries again: if a TTL of 1h gives a lifetime of 1h1m, the next TTL is 59m.
-func (s *Signer) draft(i *ca.Issuer, o issueRequest, id trust.ID) (*ca.Draft, error) {
-	r := ca.Request{ID: id, PublicKey: o.key, TTL: o.ttl, Attestation: o.attestation, Requester: o.requester}
-	r.DeriveName = s.config.DerivesNames != nil && s.config.DerivesNames()
-	if o.maxLifetime == 0 {
-		return i.Draft(s.config.Profile, r)
-	}
-	r.TTL = o.maxLifetime
-	for range 4 { // the clock may tick between drafts
-		d, err := i.Draft(s.config.Profile, r)
-		if err != nil {
-			return nil, err
-		}
-		switch lifetime := pki.Lifetime(d.Certificate()); {
-		case lifetime <= o.maxLifetime && lifetime >= o.minLifetime:
-			return d, nil
-		case lifetime < o.minLifetime && !d.Certificate().NotAfter.Before(i.NotAfter()): // the chain expires too soon
-			return nil, tooShort(i, o.minLifetime)
-		default: // too long by the backdating, or too short because a new issuer limits backdating
-			r.TTL += o.maxLifetime - lifetime
-		}
-	}
-	return nil, fmt.Errorf("%w: no lifetime between %s and %s is allowed by profile %s",
-		ca.ErrNotReady, text.Duration(o.minLifetime), text.Duration(o.maxLifetime), s.config.Profile.Name())
-}
-
-func tooShort(i *ca.Issuer, minLifetime time.Duration) error {
-	return fmt.Errorf("%w: the issuer's chain expires at %s, and pod certificates must be valid for at least %s",
-		ca.ErrNotReady, text.Time(i.NotAfter()), text.Duration(minLifetime))
-}
-
 // result encodes an issued certificate with its chain. leaf is its parsed draft.
-func (s *Signer) result(
-	o issueRequest, id trust.ID, cert *ca.Certificate, leaf *x509.Certificate, i *ca.Issuer,
-) *Signed {
+func result(o issueRequest, id trust.ID, cert *ca.Certificate, leaf *x509.Certificate, i *ca.Issuer) *Signed {
 	chain := trust.EncodeCertificates(&x509.Certificate{Raw: cert.DER})
 	chain = append(chain, trust.EncodeCertificates(i.Chain()...)...)
 	if o.root {

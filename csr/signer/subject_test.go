@@ -24,7 +24,7 @@ func TestCertificatesGetTheDerivedNameOnlyIfItIsOn(t *testing.T) {
 	request := issueRequest{key: pkitest.Must(ca.GenerateKey(ca.P256)).Public()}
 	for on, want := range map[bool]string{false: "", true: "CN=spiffe:ns:shop:sa:web"} {
 		s := NewSigner(SignerConfig{Env: Env{Profile: profile, DerivesNames: func() bool { return on }}})
-		if got := pkitest.Must(s.draft(issuer, request, id)).Certificate().Subject.String(); got != want {
+		if got := pkitest.Must(s.template(request, id).fit(issuer)).Certificate().Subject.String(); got != want {
 			t.Errorf("got the subject %q, want %q", got, want)
 		}
 	}

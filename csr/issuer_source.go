@@ -6,6 +6,9 @@ import (
 	"time"
 
 	"google.golang.org/grpc/codes"
+
+	"github.com/chancery-project/chancery/ca/authority"
+	"github.com/chancery-project/chancery/rotate/evidence"
 )
 
 const (
@@ -15,10 +18,34 @@ const (
 	trialTTL = 5 * time.Minute
 )
 
+// issuerSource supplies the issuers of calls, and counts those calls in the ledger. It is safe for concurrent use.
+type issuerSource struct {
+	authority Authority
+	ledger    *evidence.Ledger
+	chains    IssuerCache
+}
+
+// enter takes the one snapshot of the issuers that supplies a call's leaf, chain and bundle. The call counts as in
+// progress, and rotations wait for it, until the snapshot is released with Leave.
+func (s *issuerSource) enter() (*IssuerCall, *Denial) {
+	var err error
+	r := evidence.Enter(s.ledger, func() (*IssuerCall, *evidence.Calls) {
+		var pair *authority.Pair
+		if pair, err = s.authority.Issuers(); err != nil {
+			return nil, nil
+		}
+		return s.chains.Of(pair, s.ledger)
+	})
+	if err != nil {
+		return nil, notReady(err)
+	}
+	return r, nil
+}
+
 // chooseIssuer changes the issuer of a grant in two cases that occur during a rotation. A trial certificate, with which
 // an agent probes its peers, comes from the successor before that signs other SVIDs. And while failures hold the
 // rotation, an identity whose current SVID is not from the successor stays with the predecessor, call.held.
-func (s *Service) chooseIssuer(ctx context.Context, call *IssuerCall, r certRequest, g *grant) *Denial {
+func (s *issuerSource) chooseIssuer(ctx context.Context, call *IssuerCall, r certRequest, g *grant) *Denial {
 	switch {
 	case r.trial:
 		successor, err := call.pair.Trial(ctx)

@@ -10,7 +10,7 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// NodeCluster is a Cluster that supports node agents; see csr/podauth/nodes.go.
+// NodeCluster is a Cluster that supports node agents; see csr/podauth/node_agents.go.
 type NodeCluster interface {
 	Cluster
 

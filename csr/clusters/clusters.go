@@ -60,9 +60,11 @@ func (cs *Clusters) Open(
 		}
 		reg.MustRegister(one.gauge())
 		all = append(all, one)
-		byName[c.Name] = csr.ClusterConfig{
-			Cluster: k, MaxRenewalAge: cs.renewalAges[i], DownstreamAccount: c.DownstreamAccount,
+		issuing := csr.ClusterConfig{Cluster: k, MaxRenewalAge: cs.renewalAges[i], DownstreamAccount: c.DownstreamAccount}
+		if k.Index != nil {
+			issuing.Pods = k.Index
 		}
+		byName[c.Name] = issuing
 	}
 	return all, byName, nil
 }

@@ -22,7 +22,7 @@ type accountName struct{ namespace, name string }
 // accountWatch indexes the UIDs of a cluster's ServiceAccounts.
 type accountWatch struct {
 	client *Client
-	pods   *podWatch
+	pods   *PodIndex
 	watch  *kube.Watch
 	gets   calls[string] // direct lookups, each of which returns a UID
 
@@ -30,7 +30,7 @@ type accountWatch struct {
 	uids map[accountName]string
 }
 
-func newAccountWatch(client *Client, pods *podWatch, log *slog.Logger) *accountWatch {
+func newAccountWatch(client *Client, pods *PodIndex, log *slog.Logger) *accountWatch {
 	w := &accountWatch{
 		client: client, pods: pods, gets: newCalls[string](maxGets, podTimeout), uids: map[accountName]string{},
 	}
@@ -75,11 +75,8 @@ const accountsPermission = "the server needs permission to get, list and watch s
 
 // check returns a denial if a ServiceAccount was deleted, if uid is set and the account now has another UID, or if that
 // cannot be determined. The index answers if it has the account, and its watch is synced or the API server is down.
-// Otherwise check asks the API server. w is nil if ServiceAccounts are not checked.
+// Otherwise check asks the API server.
 func (w *accountWatch) check(ctx context.Context, namespace, name, uid string) error {
-	if w == nil {
-		return nil
-	}
 	matches := func(foundUID string) bool { return foundUID != "" && (uid == "" || uid == foundUID) }
 	w.mu.RLock()
 	foundUID := w.uids[accountName{namespace, name}]
@@ -112,25 +109,12 @@ func (w *accountWatch) check(ctx context.Context, namespace, name, uid string) e
 	return deny(codes.Unauthenticated, csr.ReasonAccountGone, "ServiceAccount %s/%s was deleted", namespace, name)
 }
 
-// AccountDeleted reports whether the watch is up to date, and lacks a ServiceAccount.
-func (c *Cluster) AccountDeleted(namespace, name string) bool {
-	w := c.accounts
-	if w == nil || !isCurrent(w.watch.Lag(time.Now())) {
+// deleted reports whether the watch is up to date, and lacks a ServiceAccount.
+func (w *accountWatch) deleted(namespace, name string) bool {
+	if !isCurrent(w.watch.Lag(time.Now())) {
 		return false
 	}
 	w.mu.RLock()
 	defer w.mu.RUnlock()
 	return w.uids[accountName{namespace, name}] == ""
-}
-
-var _ csr.UnboundCluster = (*Cluster)(nil)
-
-// AccountAlive checks that an SVID without a pod, such as a VM's, may be renewed. The ServiceAccount is all that ties a
-// VM to the cluster, so it must still exist.
-func (c *Cluster) AccountAlive(ctx context.Context, namespace, account, uid string) error {
-	if !c.unbound {
-		return deny(codes.Unauthenticated, csr.ReasonTokenNoPod,
-			"the SVID is not bound to a pod, and cluster %s does not have allowUnboundTokens", c.name)
-	}
-	return c.accounts.check(ctx, namespace, account, uid)
 }

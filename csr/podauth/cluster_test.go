@@ -139,9 +139,9 @@ func TestMetrics(t *testing.T) {
 // BenchmarkAuthenticate is the usual request: a token that was seen before, of a pod that is watched.
 func BenchmarkAuthenticate(b *testing.B) {
 	c := newCluster(b, Config{JWKSFile: tokentest.File(b, tokentest.KeySet(b, "rsa"))})
-	c.pods = newPodWatch("Kubernetes", &Client{}, c.log)
-	c.pods.watch = openWatch{}
-	c.pods.shared.Put(c.pods.shared.Record(testPod()))
+	c.Index = newPodIndex("Kubernetes", &Client{}, c.log)
+	c.Index.watch = openWatch{}
+	c.Index.shared.Put(c.Index.shared.Record(testPod()))
 	token := tokentest.Sign(b, "rsa", "rsa", jose.RS256, tokentest.Claims())
 	b.Run("alone", func(b *testing.B) {
 		b.ReportAllocs()

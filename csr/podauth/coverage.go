@@ -18,17 +18,16 @@ const ztunnel = "ztunnel"
 
 // NodesNeedingAgents returns the nodes that have live pods, if the cluster is configured with a node agent other than
 // ztunnel. It omits those that Kubernetes has given up. synced is false if the watch is too stale to tell.
-func (c *Cluster) NodesNeedingAgents() (nodes []NodeWithPods, synced bool) {
+func (w *PodIndex) NodesNeedingAgents() (nodes []NodeWithPods, synced bool) {
 	// accounts has the namespace and name of each service account whose pods open a Sync stream.
 	accounts := map[[2]string]bool{}
-	for agent := range c.agents {
+	for agent := range w.nodeAgents {
 		if namespace, account, _ := strings.Cut(agent, "/"); account != ztunnel {
 			accounts[[2]string{namespace, account}] = true
 		}
 	}
-	w := c.pods
 	now := time.Now()
-	if w == nil || len(accounts) == 0 {
+	if len(accounts) == 0 {
 		return nil, true
 	}
 	if !isCurrent(w.watch.Lag(now)) {

@@ -12,14 +12,14 @@ import (
 
 func TestNodesNeedingAgentsFollowTheAgentPods(t *testing.T) {
 	c := newCluster(t, Config{JWKSFile: tokentest.File(t, tokentest.KeySet(t, "rsa"))})
-	c.pods = newPodWatch("Kubernetes", &Client{}, c.log)
+	c.Index = newPodIndex("Kubernetes", &Client{}, c.log)
 	c.agents = map[string]bool{"foo/agent": true}
-	c.pods.watch = openWatch{}
-	c.pods.nodeAgents = c.agents
-	pods := c.pods.shared
+	c.Index.watch = openWatch{}
+	c.Index.nodeAgents = c.agents
+	pods := c.Index.shared
 	expect := func(step string, want ...NodeWithPods) {
 		t.Helper()
-		if got, synced := c.NodesNeedingAgents(); !synced || !slices.Equal(got, want) {
+		if got, synced := c.Index.NodesNeedingAgents(); !synced || !slices.Equal(got, want) {
 			t.Errorf("%s: got %v, synced %t; want %v", step, got, synced, want)
 		}
 	}

@@ -33,23 +33,16 @@ type nodeState struct {
 }
 
 // NodeKey returns a hash of the UID of the Node with a name, or 0 if none is known. It does not block.
-func (c *Cluster) NodeKey(name string) uint32 {
-	if c.pods == nil {
-		return 0
-	}
-	c.pods.mu.RLock()
-	defer c.pods.mu.RUnlock()
-	return c.pods.nodes[name].key
+func (w *PodIndex) NodeKey(name string) uint32 {
+	w.mu.RLock()
+	defer w.mu.RUnlock()
+	return w.nodes[name].key
 }
 
 // GoneWithNode reports whether both the Node and the pod in which a consumer was last seen are gone. A later Node of
 // the same name does not count as that Node. The pod must have finished or been deleted. The result is false if either
 // is unknown. It does not block.
-func (c *Cluster) GoneWithNode(at evidence.Placement) bool {
-	w := c.pods
-	if w == nil {
-		return false
-	}
+func (w *PodIndex) GoneWithNode(at evidence.Placement) bool {
 	w.mu.RLock()
 	defer w.mu.RUnlock()
 	now := time.Now()
@@ -69,17 +62,14 @@ func (c *Cluster) GoneWithNode(at evidence.Placement) bool {
 //
 // A Node that this process has never seen may be deleted, or new, or may never have existed. It counts as deleted only
 // if it has no pods, and has had no caller since the start. Kubernetes removes a deleted Node's pods in about a minute.
-func (c *Cluster) NodeGivenUp(name string) bool {
-	if c.pods == nil {
-		return false
-	}
-	c.pods.mu.RLock()
-	defer c.pods.mu.RUnlock()
-	return c.pods.givenUp(name, time.Now())
+func (w *PodIndex) NodeGivenUp(name string) bool {
+	w.mu.RLock()
+	defer w.mu.RUnlock()
+	return w.givenUp(name, time.Now())
 }
 
 // givenUp implements NodeGivenUp. The caller holds mu.
-func (w *podWatch) givenUp(name string, now time.Time) bool {
+func (w *PodIndex) givenUp(name string, now time.Time) bool {
 	if name == "" || !w.knowsNodes(now) {
 		return false
 	}
@@ -93,7 +83,7 @@ func (w *podWatch) givenUp(name string, now time.Time) bool {
 }
 
 // knowsNodes reports whether the watch of Nodes works and is up to date.
-func (w *podWatch) knowsNodes(now time.Time) bool {
+func (w *PodIndex) knowsNodes(now time.Time) bool {
 	_, err := w.nodeWatch.Failing()
 	return err == nil && isCurrent(w.nodeWatch.Lag(now))
 }
@@ -102,7 +92,7 @@ func (w *podWatch) knowsNodes(now time.Time) bool {
 func isCurrent(lag time.Duration, listed bool) bool { return listed && lag <= maxNodeLag }
 
 // recordCaller records that a node is in use, in case neither watch has shown that yet.
-func (w *podWatch) recordCaller(node string) {
+func (w *PodIndex) recordCaller(node string) {
 	w.mu.RLock()
 	_, exists := w.nodes[node]
 	n := w.byNode[node]
@@ -117,7 +107,7 @@ func (w *podWatch) recordCaller(node string) {
 }
 
 // putNode records that a Node exists. The caller holds mu for writing.
-func (w *podWatch) putNode(node nodeState) {
+func (w *PodIndex) putNode(node nodeState) {
 	w.nodes[node.name] = node
 	delete(w.awaited, node.name)
 	if n := w.byNode[node.name]; n != nil {
@@ -126,7 +116,7 @@ func (w *podWatch) putNode(node nodeState) {
 }
 
 // dropNode records that a Node was deleted. The caller holds mu for writing.
-func (w *podWatch) dropNode(name string) {
+func (w *PodIndex) dropNode(name string) {
 	delete(w.nodes, name)
 	delete(w.awaited, name)
 	if n := w.byNode[name]; n != nil {
@@ -135,7 +125,7 @@ func (w *podWatch) dropNode(name string) {
 }
 
 // newNodeWatch returns a watch that still needs a client.
-func (w *podWatch) newNodeWatch() *kube.Watch {
+func (w *PodIndex) newNodeWatch() *kube.Watch {
 	return kube.Reader[nodeState]{
 		Parse: func(o runtime.Object) nodeState { return stateOf(o.(*corev1.Node)) },
 		Put: func(n nodeState) {

@@ -32,7 +32,7 @@ func withNode(s *apiServer, cfg *Config) {
 func (w watching) givenUp(when string, want bool) {
 	w.Helper()
 	synctest.Wait()
-	if got := w.c.NodeGivenUp("node-1"); got != want {
+	if got := w.c.Index.NodeGivenUp("node-1"); got != want {
 		w.Errorf("%s: given up is %t", when, got)
 	}
 }
@@ -40,7 +40,7 @@ func (w watching) givenUp(when string, want bool) {
 // restart returns a new process, without node agents.
 func (w watching) restart() watching {
 	w.c = newCluster(w, Config{Client: w.s.client(w)})
-	if w.c.NodeGivenUp("node-1") {
+	if w.c.Index.NodeGivenUp("node-1") {
 		w.Error("a node is given up before the first list")
 	}
 	run(w, w.c)
@@ -68,7 +68,7 @@ func TestANodeIsGivenUpIfItIsTaintedAndNotReady(t *testing.T) {
 			watched(t, func(w watching) {
 				w.s.nodes.put("node-1", c.ready, c.taints...)
 				w.givenUp("with a pod", c.want)
-				if nodes, synced := w.c.NodesNeedingAgents(); !synced || (len(nodes) == 0) != c.want {
+				if nodes, synced := w.c.Index.NodesNeedingAgents(); !synced || (len(nodes) == 0) != c.want {
 					w.Errorf("%v need agents; synced is %t", nodes, synced)
 				}
 				w.s.remove("foo", "web-0")
@@ -86,7 +86,7 @@ func TestADeletedNodeIsGivenUpUntilItReturns(t *testing.T) {
 		w.auth(0, "")
 		w.s.nodes.remove("node-1")
 		w.givenUp("deleted", true)
-		if nodes, _ := w.c.NodesNeedingAgents(); len(nodes) > 0 {
+		if nodes, _ := w.c.Index.NodesNeedingAgents(); len(nodes) > 0 {
 			w.Errorf("%v need agents", nodes)
 		}
 		w.s.nodes.put("node-1", "")
@@ -101,7 +101,7 @@ func TestADeletedNodeIsGivenUpUntilItReturns(t *testing.T) {
 		w.givenUp("its pods are collected", true)
 		restarted.givenUp("its pods are collected after a restart", true)
 		w.restart().givenUp("its pods were collected before a restart", true)
-		if w.c.NodeGivenUp("") {
+		if w.c.Index.NodeGivenUp("") {
 			w.Error("the empty name is given up")
 		}
 		w.s.put(podAs("web-1", "uid-1", "node-1", "web"))
@@ -201,7 +201,7 @@ func TestNodesMayBeForbidden(t *testing.T) {
 }
 
 func TestCallersWithoutANodeTakeBoundedMemory(t *testing.T) {
-	w := newPodWatch("Kubernetes", &Client{}, nil)
+	w := newPodIndex("Kubernetes", &Client{}, nil)
 	for i := range 2 * maxAwaited {
 		w.recordCaller(fmt.Sprint("node-", i))
 	}
@@ -212,15 +212,15 @@ func TestCallersWithoutANodeTakeBoundedMemory(t *testing.T) {
 
 func TestAPodIsGoneWithItsNodeOnceBothAre(t *testing.T) {
 	watched(t, func(w watching) {
-		key := w.c.NodeKey("node-1")
-		pod := evidence.PodKey(w.c.pods.shared.Get("foo", "web-0").Hash[:])
+		key := w.c.Index.NodeKey("node-1")
+		pod := evidence.PodKey(w.c.Index.shared.Get("foo", "web-0").Hash[:])
 		expect := func(w watching, when string, want bool) {
 			w.Helper()
 			synctest.Wait()
 			for _, at := range []evidence.Placement{{PodKey: pod}, {PodName: "foo/web-0"}} {
 				at.Node = "node-1"
 				at.NodeKey = key
-				if got := w.c.GoneWithNode(at); got != want || key == 0 {
+				if got := w.c.Index.GoneWithNode(at); got != want || key == 0 {
 					w.Errorf("%s: %+v is gone: %t", when, at, got)
 				}
 			}
@@ -233,7 +233,7 @@ func TestAPodIsGoneWithItsNodeOnceBothAre(t *testing.T) {
 		w.s.remove("foo", "web-0")
 		expect(w, "another Node has the name", true)
 		expect(w.restart(), "after a restart", true)
-		key = w.c.NodeKey("node-1")
+		key = w.c.Index.NodeKey("node-1")
 		expect(w, "only the pod is deleted, perhaps by force", false)
 	}, withNode)
 }

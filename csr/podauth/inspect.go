@@ -17,46 +17,6 @@ import (
 	"github.com/chancery-project/chancery/kube/volumes"
 )
 
-// PodRef identifies a pod in the watch.
-type PodRef struct {
-	Namespace, Name, Node string
-	Hash                  [16]byte // see csr.PodHash
-	TemplateHash          string   // the label of a Deployment's pod, if labels are watched
-	Static                bool     // it has no service account
-}
-
-func (p *pod) ref() PodRef {
-	return PodRef{p.Namespace, p.Name, p.Node, p.Hash, p.Labels["pod-template-hash"], p.Account == ""}
-}
-
-// Pods returns the pods in the watch, even if it is broken.
-func (c *Cluster) Pods() []PodRef {
-	if c.pods == nil {
-		return nil
-	}
-	c.pods.mu.RLock()
-	pods := slices.AppendSeq(make([]*pod, 0, c.pods.byHash.Len()), c.pods.byHash.All())
-	c.pods.mu.RUnlock()
-	refs := make([]PodRef, len(pods))
-	for i, p := range pods {
-		refs[i] = p.ref()
-	}
-	return refs
-}
-
-// PodByHash looks up a pod in the watch, even if it is broken. It does not block.
-func (c *Cluster) PodByHash(hash []byte) (_ PodRef, found bool) {
-	if c.pods == nil || len(hash) != len(podHash{}) {
-		return PodRef{}, false
-	}
-	c.pods.mu.RLock()
-	defer c.pods.mu.RUnlock()
-	if p := c.pods.byHash.Get(podHash(hash)); p != nil {
-		return p.ref(), true
-	}
-	return PodRef{}, false
-}
-
 // PodState is what the watch and the API server say about a pod.
 type PodState struct {
 	Watched     bool   // if not, the rest is zero
@@ -78,23 +38,23 @@ type PodState struct {
 }
 
 // InspectPod describes a pod. It asks the API server too, because the watch does not have terminated pods.
-func (c *Cluster) InspectPod(ctx context.Context, namespace, name string) PodState {
-	w := c.pods
+func (in *Inspector) InspectPod(ctx context.Context, namespace, name string) PodState {
+	w := in.pods
 	now := time.Now()
 	if w == nil {
 		return PodState{}
 	}
-	s := PodState{Watched: true, WatchError: w.missing(now), NodeAgents: slices.Sorted(maps.Keys(c.agents))}
+	s := PodState{Watched: true, WatchError: w.missing(now), NodeAgents: slices.Sorted(maps.Keys(w.nodeAgents))}
 	if lag, _ := w.watch.Lag(now); s.WatchError == "" && lag > maxNodeLag {
 		s.WatchError = "the watch has been broken for " + lag.Round(time.Second).String()
 	}
 	watched := (*pod)(w.shared.Get(namespace, name))
 	var p *pod
-	if o, err := c.lookUp(ctx, podName{namespace, name}); err != nil {
+	if o, err := in.lookUp(ctx, podName{namespace, name}); err != nil {
 		p = watched
 		s.LookupError = err.Error()
 	} else if o != nil {
-		p = c.pods.podOf(o)
+		p = w.podOf(o)
 		s.Phase = string(o.Status.Phase)
 		s.Addresses = addressesOf(o)
 		s.VolumeMistakes = volumes.Check(&o.Spec)
@@ -113,18 +73,18 @@ func (c *Cluster) InspectPod(ctx context.Context, namespace, name string) PodSta
 	s.UID = p.UID
 	s.Node = p.Node
 	s.ServiceAccount = p.Account
-	if c.accounts != nil && p.Account != "" {
-		if d, ok := errors.AsType[*csr.Denial](c.accounts.check(ctx, namespace, p.Account, "")); ok {
+	if in.accounts != nil && p.Account != "" {
+		if d, ok := errors.AsType[*csr.Denial](in.accounts.check(ctx, namespace, p.Account, "")); ok {
 			s.AccountDeleted = d.Reason == csr.ReasonAccountGone
 			if !s.AccountDeleted {
 				s.AccountError = d.Detail
 			}
 		}
 	}
-	for i, agent := range c.agentsOn(p.Node, s.NodeAgents) {
+	for i, agent := range w.agentsOn(p.Node, s.NodeAgents) {
 		s.NodeAgentPods = append(s.NodeAgentPods, agent.namespace+"/"+agent.name)
 		if s.LookupError == "" && i < maxAgentLookups {
-			if o, _ := c.lookUp(ctx, agent); o != nil { // without its addresses, fewer refusals are shown
+			if o, _ := in.lookUp(ctx, agent); o != nil { // without its addresses, fewer refusals are shown
 				s.Addresses = append(s.Addresses, addressesOf(o)...)
 			}
 		}
@@ -137,10 +97,10 @@ func (c *Cluster) InspectPod(ctx context.Context, namespace, name string) PodSta
 const maxAgentLookups = 4
 
 // lookUp gets a pod from the API server. It is nil if there is none.
-func (c *Cluster) lookUp(ctx context.Context, n podName) (*corev1.Pod, error) {
+func (in *Inspector) lookUp(ctx context.Context, n podName) (*corev1.Pod, error) {
 	ctx, cancel := context.WithTimeout(ctx, podTimeout)
 	defer cancel()
-	o, err := c.client.getPod(ctx, n.namespace, n.name)
+	o, err := in.client.getPod(ctx, n.namespace, n.name)
 	if apierrors.IsNotFound(err) {
 		return nil, nil
 	} else if err != nil {
@@ -151,18 +111,4 @@ func (c *Cluster) lookUp(ctx context.Context, n podName) (*corev1.Pod, error) {
 
 func addressesOf(o *corev1.Pod) []string {
 	return collect.Map(o.Status.PodIPs, func(ip corev1.PodIP) string { return ip.IP })
-}
-
-// agentsOn returns the node agents of a node that run as one of the service accounts, which are NAMESPACE/NAME.
-func (c *Cluster) agentsOn(node string, accounts []string) (all []podName) {
-	c.pods.mu.RLock()
-	defer c.pods.mu.RUnlock()
-	if n := c.pods.byNode[node]; n != nil {
-		for _, p := range n.agents {
-			if slices.Contains(accounts, p.Namespace+"/"+p.Account) {
-				all = append(all, podName{p.Namespace, p.Name})
-			}
-		}
-	}
-	return all
 }

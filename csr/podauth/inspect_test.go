@@ -11,7 +11,7 @@ func TestInspectPodNamesZtunnelOnlyForAmbientPods(t *testing.T) {
 			"web-0":   "[foo/agent] [foo/agent-1]",
 			"ambient": "[foo/agent foo/ztunnel] [foo/agent-1 foo/ztunnel-1]",
 		} {
-			s := w.c.InspectPod(w.Context(), "foo", name)
+			s := w.c.Inspector.InspectPod(w.Context(), "foo", name)
 			if got := fmt.Sprint(s.NodeAgents, s.NodeAgentPods); got != want || s.Phase != "Running" {
 				w.Errorf("%s: got %s, want %s: %+v", name, got, want, s)
 			}

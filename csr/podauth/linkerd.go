@@ -51,7 +51,7 @@ type linkerdRoots struct {
 // WatchLinkerd makes the cluster track the roots of Linkerd proxies, given the namespace of their control plane. Call
 // it before Run. It returns false if pods are not watched.
 func (c *Cluster) WatchLinkerd(namespace string) bool {
-	if c.pods == nil {
+	if c.Index == nil {
 		return false
 	}
 	l := &linkerdRoots{namespace: namespace, parsed: map[[sha256.Size]byte][]string{}}
@@ -70,8 +70,8 @@ func (c *Cluster) WatchLinkerd(namespace string) bool {
 			return err
 		},
 	}
-	c.pods.shared.Need(podwatch.Needs{Proxies: l.proxiesOf})
-	c.pods.linkerd = l
+	c.Index.shared.Need(podwatch.Needs{Proxies: l.proxiesOf})
+	c.linkerdRoots = l
 	c.watches = append(c.watches, l.watch)
 	return true
 }
@@ -159,24 +159,22 @@ func (l *linkerdRoots) configMap() (roots []string, changed time.Time) {
 // LinkerdHolders returns Linkerd's ConfigMap and the live pods with proxies, including pods that have yet to start. It
 // returns an error if some may be missing.
 func (c *Cluster) LinkerdHolders() ([]phases.Holder, error) {
-	w := c.pods
+	w := c.Index
 	now := time.Now()
-	if w == nil || w.linkerd == nil {
+	if c.linkerdRoots == nil {
 		return nil, errors.New("the pods of Linkerd proxies are not watched")
 	}
 	if lag, listed := w.watch.Lag(now); !listed || lag > maxLag {
 		return nil, fmt.Errorf("the pod watch of cluster %s is not up to date", c.name)
 	}
-	if err := w.linkerd.watch.Err(); err != nil {
+	if err := c.linkerdRoots.watch.Err(); err != nil {
 		return nil, err
 	}
-	roots, changed := w.linkerd.configMap()
+	roots, changed := c.linkerdRoots.configMap()
 	all := []phases.Holder{
-		{Namespace: w.linkerd.namespace, Name: names.LinkerdConfigMap, ConfigMap: true, Roots: roots},
+		{Namespace: c.linkerdRoots.namespace, Name: names.LinkerdConfigMap, ConfigMap: true, Roots: roots},
 	}
-	w.mu.RLock()
-	defer w.mu.RUnlock()
-	for p := range w.byHash.All() {
+	for p := range w.all {
 		if !p.alive(now) {
 			continue
 		}
@@ -199,14 +197,11 @@ func (c *Cluster) LinkerdHolders() ([]phases.Holder, error) {
 // ShowsRoots reports whether the pod with a csr.PodHash is live, and has a proxy whose roots are known from its spec or
 // from Linkerd's ConfigMap.
 func (c *Cluster) ShowsRoots(hash []byte) bool {
-	w := c.pods
-	if w == nil || w.linkerd == nil || len(hash) != len(podHash{}) {
+	if c.linkerdRoots == nil || len(hash) != len(podHash{}) {
 		return false
 	}
-	roots, _ := w.linkerd.configMap()
-	w.mu.RLock()
-	defer w.mu.RUnlock()
-	p := w.byHash.Get(podHash(hash))
+	roots, _ := c.linkerdRoots.configMap()
+	p := c.Index.get(podHash(hash))
 	return p != nil && p.alive(time.Now()) &&
 		slices.ContainsFunc(p.proxies(), func(x podwatch.Proxy) bool { return x.Roots != nil || roots != nil })
 }

@@ -6,56 +6,11 @@ import (
 	"time"
 
 	"google.golang.org/grpc/codes"
-	corev1 "k8s.io/api/core/v1"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/csr/satoken"
-	"github.com/chancery-project/chancery/kube/podwatch"
+	"github.com/chancery-project/chancery/kube/names"
 )
-
-// maxListed bounds the pods of one namespace on one node that we ask for; the kubelet's default is 110 in all.
-const maxListed = 1000
-
-// podList is the API server's answer to a list of pods.
-type podList struct {
-	pods []*pod
-	all  bool // false if the list was cut off at maxListed
-}
-
-// checkPod checks that the pod of a token lives, and fills in its node.
-func (c *Cluster) checkPod(ctx context.Context, caller *csr.Caller, now time.Time) error {
-	if caller.PodUID == "" {
-		if c.unbound {
-			return nil
-		}
-		return deny(codes.Unauthenticated, csr.ReasonTokenNoPod, "the token is not bound to a pod")
-	}
-	if c.pods == nil {
-		return nil
-	}
-	name := podName{caller.Namespace, caller.PodName}
-	p, gone := c.pods.named(name, caller.PodUID, now)
-	if gone {
-		return podGone("pod %s/%s with the token's UID no longer exists", name.namespace, name.name)
-	}
-	if p == nil || p.Node == "" { // not seen, or seen before it had a node
-		var err error
-		if p, err = c.getPod(ctx, name); err != nil {
-			return err
-		}
-	}
-	if p.UID != caller.PodUID {
-		return podGone("pod %s/%s has a different UID than the token", name.namespace, name.name)
-	}
-	if err := p.check(caller.ServiceAccount, caller.Node, now); err != nil {
-		return err
-	}
-	caller.Node = p.Node
-	c.pods.recordCaller(p.Node)
-	return nil
-}
 
 // check returns a denial unless the pod is live, and has the given service account and node. An empty node is any node.
 func (p *pod) check(account, node string, now time.Time) error {
@@ -76,58 +31,10 @@ func podGone(format string, args ...any) error {
 	return deny(codes.Unauthenticated, csr.ReasonPodGone, format, args...)
 }
 
-// getPod asks the API server for a pod. Callers that ask for the same one share the answer.
-func (c *Cluster) getPod(ctx context.Context, n podName) (*pod, error) {
-	p, err := c.gets.shared(ctx, n.namespace+"/"+n.name, func(ctx context.Context) (*pod, error) {
-		o, err := c.client.getPod(ctx, n.namespace, n.name)
-		if err != nil {
-			return nil, err
-		}
-		return c.pods.podOf(o), nil
-	})
-	switch {
-	case apierrors.IsNotFound(err):
-		return nil, podGone("pod %s/%s not found", n.namespace, n.name)
-	case err != nil:
-		return nil, deny(codes.Unavailable, csr.ReasonPodUnknown,
-			"the pod watch cannot confirm pod %s/%s, and looking it up failed: %v", n.namespace, n.name, err)
-	}
-	return p, nil
-}
-
-// listPods asks the API server for a namespace's pods on a node.
-func (c *Cluster) listPods(ctx context.Context, namespace, node string) (podList, error) {
-	l, err := c.lists.shared(ctx, namespace+"/"+node, func(ctx context.Context) (podList, error) {
-		o := metav1.ListOptions{FieldSelector: podwatch.Live, Limit: maxListed}
-		if node != "" {
-			o.FieldSelector += ",spec.nodeName=" + node
-		}
-		l, err := c.client.listPods(ctx, namespace, o)
-		if err != nil {
-			return podList{}, err
-		}
-		return c.podsOf(l), nil
-	})
-	if err != nil {
-		return podList{}, deny(codes.Unavailable, csr.ReasonPodUnknown,
-			"the pod watch cannot confirm such a pod, and listing the pods of namespace %s on node %q failed: %v",
-			namespace, node, err)
-	}
-	return l, nil
-}
-
-func (c *Cluster) podsOf(l *corev1.PodList) podList {
-	out := podList{all: l.Continue == ""}
-	for i := range l.Items {
-		out.pods = append(out.pods, c.pods.podOf(&l.Items[i]))
-	}
-	return out
-}
-
 // Alive checks that the pod that an SVID was issued for still lives; an empty node is any node. Where pods are not
 // watched it returns nil.
 func (c *Cluster) Alive(ctx context.Context, namespace, account, node string, hash []byte) error {
-	if c.pods == nil {
+	if c.Index == nil {
 		return nil
 	}
 	if len(hash) == 0 {
@@ -138,12 +45,12 @@ func (c *Cluster) Alive(ctx context.Context, namespace, account, node string, ha
 	}
 	h := podHash(hash)
 	now := time.Now()
-	p, gone := c.pods.hashed(h, now)
+	p, gone := c.Index.hashed(h, now)
 	if gone {
 		return podGone("the SVID's pod in namespace %s no longer exists", namespace)
 	}
 	if p == nil {
-		l, err := c.listPods(ctx, namespace, node)
+		l, err := c.lookup.listPods(ctx, namespace, node)
 		if err != nil {
 			return err
 		}
@@ -164,8 +71,8 @@ func (c *Cluster) Alive(ctx context.Context, namespace, account, node string, ha
 	if err := p.check(account, node, now); err != nil {
 		return err
 	}
-	c.pods.recordCaller(p.Node)
-	return c.accounts.check(ctx, namespace, account, "")
+	c.Index.recordCaller(p.Node)
+	return c.checkAccount(ctx, namespace, account, "")
 }
 
 // OnNode checks that the caller is a node agent whose node runs a live pod of the namespace and account. The caller
@@ -182,18 +89,56 @@ func (c *Cluster) OnNode(ctx context.Context, caller csr.Caller, namespace, acco
 		return err
 	}
 	at := nodeAccount{caller.Node, namespace, account}
-	if c.pods.runs(at, now) {
-		return c.accounts.check(ctx, namespace, account, "")
+	if c.Index.runs(at, now) {
+		return c.checkAccount(ctx, namespace, account, "")
 	}
-	l, err := c.listPods(ctx, namespace, caller.Node)
+	l, err := c.lookup.listPods(ctx, namespace, caller.Node)
 	if err != nil {
 		return err
 	}
 	if slices.ContainsFunc(l.pods, func(p *pod) bool { return p.nodeAccount() == at && p.alive(now) }) {
-		return c.accounts.check(ctx, namespace, account, "")
+		return c.checkAccount(ctx, namespace, account, "")
 	}
 	if !l.all {
 		return deny(codes.Unavailable, csr.ReasonPodUnknown, "node %s has too many pods of namespace %s", caller.Node, namespace)
 	}
 	return refuse(csr.ReasonNotOnNode, "node %s runs no live pod of %s/%s", caller.Node, namespace, account)
+}
+
+var _ csr.UnboundCluster = (*Cluster)(nil)
+
+// AccountAlive checks that an SVID without a pod, such as a VM's, may be renewed. The ServiceAccount is all that ties a
+// VM to the cluster, so it must still exist.
+func (c *Cluster) AccountAlive(ctx context.Context, namespace, account, uid string) error {
+	if !c.unbound {
+		return deny(codes.Unauthenticated, csr.ReasonTokenNoPod,
+			"the SVID is not bound to a pod, and cluster %s does not have allowUnboundTokens", c.name)
+	}
+	return c.checkAccount(ctx, namespace, account, uid)
+}
+
+// PodChoices returns the annotations by which a pod chooses the key type and the lifetime of its SVIDs. It asks the API
+// server if the watch lacks the pod, because a first SVID would otherwise keep the wrong key until its renewal. name
+// and node may be empty.
+func (c *Cluster) PodChoices(
+	ctx context.Context, namespace, name, node string, hash []byte,
+) (none names.PodAnnotations, _ error) {
+	if c.Index == nil || len(hash) != len(podHash{}) {
+		return none, nil
+	}
+	if p, _ := c.Index.hashed(podHash(hash), time.Now()); p != nil {
+		return p.Choices, nil
+	}
+	if name != "" {
+		p, err := c.lookup.getPod(ctx, podName{namespace, name})
+		if err != nil {
+			return none, err
+		}
+		return p.Choices, nil
+	}
+	l, err := c.lookup.listPods(ctx, namespace, node)
+	if i := slices.IndexFunc(l.pods, func(p *pod) bool { return p.Hash == podHash(hash) }); i >= 0 {
+		return l.pods[i].Choices, nil
+	}
+	return none, err
 }

@@ -7,6 +7,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/chancery-project/chancery/csr"
+	"github.com/chancery-project/chancery/csr/satoken"
 )
 
 // metrics are a cluster's metrics.
@@ -17,8 +18,8 @@ type metrics struct {
 	expired  prometheus.Counter
 }
 
-// newMetrics makes the metrics and registers them, each with the label cluster. reg may be nil.
-func newMetrics(reg prometheus.Registerer, c *Cluster) (*metrics, error) {
+// newMetrics returns metrics that are not registered yet.
+func newMetrics() *metrics {
 	m := &metrics{
 		outcomes: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "chancery_kube_tokens_total",
@@ -35,43 +36,50 @@ func newMetrics(reg prometheus.Registerer, c *Cluster) (*metrics, error) {
 		}),
 	}
 	m.ok = m.outcomes.WithLabelValues("OK")
-	if reg == nil {
-		return m, nil
-	}
+	return m
+}
+
+// register registers the metrics, each with the label cluster. It adds those of the keys, unless the mode uses none,
+// and those of the pods, unless that is nil.
+func (m *metrics) register(
+	reg prometheus.Registerer, cluster string, mode Mode, tokens *satoken.Verifier, pods *PodIndex,
+) error {
 	all := []prometheus.Collector{m.outcomes, m.reviews,
-		lookups("hit", func() uint64 { return c.tokens.Stats().Hits }), lookups("miss", func() uint64 { return c.tokens.Stats().Misses })}
-	if c.mode != Always {
+		lookups("hit", func() uint64 { return tokens.Stats().Hits }),
+		lookups("miss", func() uint64 { return tokens.Stats().Misses })}
+	if mode != Always {
 		all = append(all,
-			gauge("chancery_kube_jwks_keys", "Keys that tokens are verified with.", func() float64 { return float64(c.tokens.Stats().Keys) }),
+			gauge("chancery_kube_jwks_keys", "Keys that tokens are verified with.",
+				func() float64 { return float64(tokens.Stats().Keys) }),
 			gauge("chancery_kube_jwks_loaded_timestamp_seconds", "When the keys were last loaded, or 0.", func() float64 {
-				if t := c.tokens.Stats().Loaded; !t.IsZero() {
+				if t := tokens.Stats().Loaded; !t.IsZero() {
 					return float64(t.Unix())
 				}
 				return 0
 			}))
 	}
-	if c.pods != nil {
+	if pods != nil {
 		all = append(all, m.expired,
 			gauge("chancery_kube_outage_seconds", "How long the pod watch has been broken, or 0.", func() float64 {
-				if lag, listed := c.pods.watch.Lag(time.Now()); listed && lag > maxNodeLag {
+				if lag, listed := pods.watch.Lag(time.Now()); listed && lag > maxNodeLag {
 					return lag.Seconds()
 				}
 				return 0
 			}),
-			gauge("chancery_kube_pods", "Pods in the watch cache.", func() float64 { return float64(c.pods.size()) }),
+			gauge("chancery_kube_pods", "Pods in the watch cache.", func() float64 { return float64(pods.size()) }),
 			gauge("chancery_kube_pod_watch_synced", "1 if the pod watch is synced, else 0.", func() float64 {
-				if c.pods.missing(time.Now()) != "" {
+				if pods.missing(time.Now()) != "" {
 					return 0
 				}
 				return 1
 			}))
 	}
-	reg = prometheus.WrapRegistererWith(prometheus.Labels{"cluster": c.name}, reg)
+	reg = prometheus.WrapRegistererWith(prometheus.Labels{"cluster": cluster}, reg)
 	var errs []error
 	for _, x := range all {
 		errs = append(errs, reg.Register(x))
 	}
-	return m, errors.Join(errs...)
+	return errors.Join(errs...)
 }
 
 func lookups(result string, value func() uint64) prometheus.Collector {

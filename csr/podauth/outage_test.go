@@ -297,7 +297,7 @@ func TestD18RejectedWatchDoesNotRestartTheOutage(t *testing.T) {
 		l.stale.Store(true)
 		l.failure.Store(nil)
 		time.Sleep(time.Minute)
-		if lag, _ := w.c.pods.watch.Lag(time.Now()); lag < time.Hour {
+		if lag, _ := w.c.Index.watch.Lag(time.Now()); lag < time.Hour {
 			w.Errorf("the index is an hour old, but counts as %s old", lag)
 		}
 	}, nil)

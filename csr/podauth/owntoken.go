@@ -3,22 +3,30 @@ package podauth
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/chancery-project/chancery/csr"
+	"github.com/chancery-project/chancery/csr/satoken"
 	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/infile"
 )
 
 const ownTokenPoll = time.Minute
 
-// LacksSigningKey reports whether the cluster signs tokens with a key that its key set lacks, as EKS does, while
-// TokenReview is off. No pod can then authenticate. Only a server that runs in the cluster can tell, from its own token.
-func (c *Cluster) LacksSigningKey() bool { return c.lacksSigningKey.Load() }
+// ownTokenCheck verifies the server's own token from time to time, to find out whether the cluster's key set has the
+// key that signs the tokens of pods.
+type ownTokenCheck struct {
+	tokens *satoken.Verifier
+	log    *slog.Logger
 
-// checkOwnToken maintains LacksSigningKey until ctx is canceled.
-func (c *Cluster) checkOwnToken(ctx context.Context, file string) {
+	lacksSigningKey atomic.Bool
+}
+
+// run maintains lacksSigningKey until ctx is canceled.
+func (c *ownTokenCheck) run(ctx context.Context, file string) {
 	for {
 		pause := time.Second
 		if c.tokens.Ready() == nil {
@@ -38,7 +46,7 @@ func (c *Cluster) checkOwnToken(ctx context.Context, file string) {
 // hasUnknownKey reports whether the token in a file is signed by a key that the cluster's key set lacks. The server's
 // own token is for another audience, so it never verifies. But Verify looks up the key first, so the reason of the
 // denial shows whether the key is known.
-func (c *Cluster) hasUnknownKey(ctx context.Context, file string) bool {
+func (c *ownTokenCheck) hasUnknownKey(ctx context.Context, file string) bool {
 	token, err := infile.Read(file, 64<<10)
 	if err != nil {
 		return false // the API client reports an unreadable token

@@ -18,7 +18,7 @@ func TestLacksSigningKey(t *testing.T) {
 		token := tokentest.File(t, []byte(tokentest.Sign(t, "rsa", "rsa", jose.RS256, claims)+"\n"))
 		keys := tokentest.File(t, tokentest.KeySet(t, "p256"))
 		c := newCluster(t, Config{JWKSFile: keys})
-		go c.checkOwnToken(t.Context(), token)
+		go c.ownToken.run(t.Context(), token)
 		synctest.Wait()
 		if !c.LacksSigningKey() {
 			t.Error("the missing key is not reported")

@@ -47,16 +47,16 @@ func (p *pod) alive(now time.Time) bool {
 	return p.Running && (!deleted || !now.After(at.Add(deletionLeeway)))
 }
 
-func (w *podWatch) podOf(o *corev1.Pod) *pod { return (*pod)(w.shared.Record(o)) }
+func (w *PodIndex) podOf(o *corev1.Pod) *pod { return (*pod)(w.shared.Record(o)) }
 
-func (w *podWatch) hashOf(uid string) podHash { return podHash(csr.PodHash(w.cluster, uid)) }
+func (w *PodIndex) hashOf(uid string) podHash { return podHash(csr.PodHash(w.cluster, uid)) }
 
-// podWatch indexes the pods of a cluster for issuance.
-type podWatch struct {
+// PodIndex indexes the watched pods of a cluster, and its Nodes. It implements [csr.PodIndex]. Its methods do not block,
+// and are safe for concurrent use.
+type PodIndex struct {
 	cluster   string
 	maxOutage time.Duration // how long the index is used after the watch broke
 	logger    *slog.Logger
-	linkerd   *linkerdRoots // nil unless Cluster.WatchLinkerd was called
 	shared    *podwatch.Watch
 	watch     interface { // shared, except in tests
 		Run(context.Context)
@@ -76,8 +76,8 @@ type podWatch struct {
 	awaited map[string]bool      // nodes that have had a caller, and whose Node was never seen
 }
 
-func newPodWatch(cluster string, client *Client, log *slog.Logger) *podWatch {
-	w := &podWatch{
+func newPodIndex(cluster string, client *Client, log *slog.Logger) *PodIndex {
+	w := &PodIndex{
 		cluster: cluster, logger: log, maxOutage: DefaultMaxOutage, byNode: map[string]*nodeIndex{},
 		byHash: collect.NewKeyed(func(p *pod) podHash { return p.Hash }), gone: map[podHash]struct{}{},
 		nodes: map[string]nodeState{}, awaited: map[string]bool{},
@@ -90,17 +90,8 @@ func newPodWatch(cluster string, client *Client, log *slog.Logger) *podWatch {
 	return w
 }
 
-// PodWatch returns the watch of the cluster's pods, for the server's other parts to follow. It is nil if pods are not
-// watched.
-func (c *Cluster) PodWatch() *podwatch.Watch {
-	if c.pods == nil {
-		return nil
-	}
-	return c.pods.shared
-}
-
 // missing returns why the watch is not synced, or "".
-func (w *podWatch) missing(now time.Time) string {
+func (w *PodIndex) missing(now time.Time) string {
 	switch lag, listed := w.watch.Lag(now); {
 	case !listed:
 		return "not listed yet"
@@ -112,7 +103,22 @@ func (w *podWatch) missing(now time.Time) string {
 	return ""
 }
 
-func (w *podWatch) size() int {
+// outage returns when the pod watch broke, if it is broken and its last state may still be used.
+func (w *PodIndex) outage(now time.Time) (began time.Time, ok bool) {
+	lag, listed := w.watch.Lag(now)
+	return now.Add(-lag), listed && lag > maxNodeLag && lag < w.maxOutage
+}
+
+// usable reports whether the index may answer for the pods that it has.
+func (w *PodIndex) usable(now time.Time) bool {
+	lag, listed := w.watch.Lag(now)
+	return listed && lag < w.maxOutage
+}
+
+// synced reports whether the watch is up to date.
+func (w *PodIndex) synced(now time.Time) bool { return isCurrent(w.watch.Lag(now)) }
+
+func (w *PodIndex) size() int {
 	w.mu.RLock()
 	defer w.mu.RUnlock()
 	return w.byHash.Len()
@@ -120,7 +126,7 @@ func (w *podWatch) size() int {
 
 // named looks up a pod by its name and UID. gone is set if the watch has seen that pod disappear. If p is nil and gone
 // is false, the watch cannot tell: it has not seen the pod, or the index is too old.
-func (w *podWatch) named(n podName, uid string, now time.Time) (p *pod, gone bool) {
+func (w *PodIndex) named(n podName, uid string, now time.Time) (p *pod, gone bool) {
 	if p := w.shared.Get(n.namespace, n.name); p != nil && p.UID == uid {
 		return w.ifUsable((*pod)(p), now), false
 	}
@@ -131,7 +137,7 @@ func (w *podWatch) named(n podName, uid string, now time.Time) (p *pod, gone boo
 }
 
 // hashed looks up a pod by the hash of its UID. Its results mean the same as those of named.
-func (w *podWatch) hashed(h podHash, now time.Time) (p *pod, gone bool) {
+func (w *PodIndex) hashed(h podHash, now time.Time) (p *pod, gone bool) {
 	w.mu.RLock()
 	defer w.mu.RUnlock()
 	if p := w.byHash.Get(h); p != nil {
@@ -142,14 +148,32 @@ func (w *podWatch) hashed(h podHash, now time.Time) (p *pod, gone bool) {
 }
 
 // has reports whether the index has a pod, however old the index is.
-func (w *podWatch) has(uid string) bool {
+func (w *PodIndex) has(uid string) bool {
 	w.mu.RLock()
 	defer w.mu.RUnlock()
 	return w.byHash.Get(w.hashOf(uid)) != nil
 }
 
+// get returns the pod with a hash, however old the index is, or nil.
+func (w *PodIndex) get(h podHash) *pod {
+	w.mu.RLock()
+	defer w.mu.RUnlock()
+	return w.byHash.Get(h)
+}
+
+// all yields every pod, however old the index is. It holds the lock, so the loop must not call the index.
+func (w *PodIndex) all(yield func(*pod) bool) {
+	w.mu.RLock()
+	defer w.mu.RUnlock()
+	for p := range w.byHash.All() {
+		if !yield(p) {
+			return
+		}
+	}
+}
+
 // ifUsable returns p, or nil if the index is too old.
-func (w *podWatch) ifUsable(p *pod, now time.Time) *pod {
+func (w *PodIndex) ifUsable(p *pod, now time.Time) *pod {
 	if !w.usable(now) {
 		return nil
 	}
@@ -157,20 +181,20 @@ func (w *podWatch) ifUsable(p *pod, now time.Time) *pod {
 }
 
 // runs reports whether a live pod has that node and account, as far as the watch knows.
-func (w *podWatch) runs(at nodeAccount, now time.Time) bool {
+func (w *PodIndex) runs(at nodeAccount, now time.Time) bool {
 	w.mu.RLock()
 	defer w.mu.RUnlock()
 	return w.usable(now) && w.livesAt(at, now)
 }
 
 // livesAt reports whether the index, however old, has a live pod with that node and account. The caller holds mu.
-func (w *podWatch) livesAt(at nodeAccount, now time.Time) bool {
+func (w *PodIndex) livesAt(at nodeAccount, now time.Time) bool {
 	n := w.byNode[at.node]
 	return n != nil && slices.ContainsFunc(n.pods, func(p *pod) bool { return p.nodeAccount() == at && p.alive(now) })
 }
 
 // apply updates the index with the changes of one event or list.
-func (w *podWatch) apply(changes []podwatch.Change) {
+func (w *PodIndex) apply(changes []podwatch.Change) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, c := range changes {
@@ -190,7 +214,7 @@ func (w *podWatch) apply(changes []podwatch.Change) {
 }
 
 // bury remembers that a pod is gone. Beyond maxGone, it forgets the oldest such pod. The caller holds mu for writing.
-func (w *podWatch) bury(h podHash) {
+func (w *PodIndex) bury(h podHash) {
 	if _, ok := w.gone[h]; ok {
 		return
 	}

@@ -407,7 +407,7 @@ func TestD16Alive(t *testing.T) {
 }
 
 func TestDeletedPodsAreForgottenInTime(t *testing.T) {
-	w := newPodWatch("Kubernetes", &Client{}, nil)
+	w := newPodIndex("Kubernetes", &Client{}, nil)
 	for i := range maxGone + 100 {
 		p := podAs("p", strconv.Itoa(i), "node-1", "web")
 		w.shared.Put(w.shared.Record(p))
@@ -424,7 +424,7 @@ func TestDeletedPodsAreForgottenInTime(t *testing.T) {
 }
 
 func TestPodWatchIndexesStayInStep(t *testing.T) {
-	w := newPodWatch("Kubernetes", &Client{}, nil)
+	w := newPodIndex("Kubernetes", &Client{}, nil)
 	w.shared.Put(w.shared.Record(podAs("a", "1", "", "web")))
 	w.shared.Put(w.shared.Record(podAs("a", "1", "node-1", "web")))
 	w.shared.Put(w.shared.Record(podAs("b", "2", "node-1", "web")))

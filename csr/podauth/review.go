@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -27,38 +28,51 @@ const reviewPause = 30 * time.Second
 
 var errReviewHung = errors.New("the API server is unreachable, and a recent request timed out")
 
-// reviewer returns the satoken.Config.Review function for some audiences.
-func (c *Cluster) reviewer(audiences []string) func(context.Context, string) (satoken.Answer, error) {
+// reviewer asks the API server about tokens, and repeats its last answers during an outage. It is safe for concurrent
+// use.
+type reviewer struct {
+	client  *Client
+	mode    Mode
+	pods    *PodIndex // tells when there is an outage
+	metrics *metrics
+
+	reviews  calls[satoken.Answer] // limits the requests
+	past     pastReviews
+	lastHung atomic.Int64 // when a TokenReview last timed out during an outage, in Unix nanoseconds
+}
+
+// forAudiences returns the satoken.Config.Review function for some audiences.
+func (r *reviewer) forAudiences(audiences []string) func(context.Context, string) (satoken.Answer, error) {
 	return func(ctx context.Context, token string) (satoken.Answer, error) {
-		return c.review(ctx, token, audiences)
+		return r.review(ctx, token, audiences)
 	}
 }
 
 // review asks the API server about a token. If there is no answer during an outage, it returns the last answer that
 // accepted the token.
-func (c *Cluster) review(ctx context.Context, token string, audiences []string) (satoken.Answer, error) {
+func (r *reviewer) review(ctx context.Context, token string, audiences []string) (satoken.Answer, error) {
 	start := time.Now()
 	scope := strings.Join(audiences, " ")
-	_, outage := c.pods.outage(start)
+	_, outage := r.pods.outage(start)
 	a := satoken.Answer{}
 	err := errReviewHung
-	if !outage || start.Sub(time.Unix(0, c.reviewHung.Load())) > reviewPause {
-		a, err = c.requestReview(ctx, token, audiences)
+	if !outage || start.Sub(time.Unix(0, r.lastHung.Load())) > reviewPause {
+		a, err = r.requestReview(ctx, token, audiences)
 	}
 	switch _, denied := errors.AsType[*csr.Denial](err); {
 	case err == nil:
 		if a.Caller.PodUID != "" {
-			c.pastReviews.put(scope, token, a, c.pods.has)
+			r.past.put(scope, token, a, r.pods.has)
 		}
 		return a, nil
 	case denied: // a verdict, as opposed to a failure to get one
-		c.pastReviews.forget(scope, token)
+		r.past.forget(scope, token)
 		return satoken.Answer{}, err
 	case outage:
 		if time.Since(start) >= podTimeout { // the request hung, instead of failing at once
-			c.reviewHung.Store(time.Now().UnixNano())
+			r.lastHung.Store(time.Now().UnixNano())
 		}
-		if a, ok := c.pastReviews.get(scope, token); ok {
+		if a, ok := r.past.get(scope, token); ok {
 			return a, nil
 		}
 	}
@@ -66,19 +80,19 @@ func (c *Cluster) review(ctx context.Context, token string, audiences []string) 
 }
 
 // requestReview sends a TokenReview. Calls with the same token share one answer, except with Always.
-func (c *Cluster) requestReview(ctx context.Context, token string, audiences []string) (satoken.Answer, error) {
-	ask := func(ctx context.Context) (satoken.Answer, error) { return c.askReview(ctx, token, audiences) }
-	if c.mode == Always {
-		return c.reviews.run(ctx, ask)
+func (r *reviewer) requestReview(ctx context.Context, token string, audiences []string) (satoken.Answer, error) {
+	ask := func(ctx context.Context) (satoken.Answer, error) { return r.askReview(ctx, token, audiences) }
+	if r.mode == Always {
+		return r.reviews.run(ctx, ask)
 	}
-	return c.reviews.shared(ctx, strings.Join(audiences, " ")+" "+token, ask)
+	return r.reviews.shared(ctx, strings.Join(audiences, " ")+" "+token, ask)
 }
 
 // askReview makes the request itself. requestReview adds the limit on concurrent calls and the timeout.
-func (c *Cluster) askReview(ctx context.Context, token string, audiences []string) (satoken.Answer, error) {
+func (r *reviewer) askReview(ctx context.Context, token string, audiences []string) (satoken.Answer, error) {
 	start := time.Now()
-	status, err := c.client.reviewToken(ctx, authn.TokenReviewSpec{Token: token, Audiences: audiences})
-	c.metrics.reviewed(time.Since(start), err == nil)
+	status, err := r.client.reviewToken(ctx, authn.TokenReviewSpec{Token: token, Audiences: audiences})
+	r.metrics.reviewed(time.Since(start), err == nil)
 	if err != nil {
 		return satoken.Answer{}, err
 	}

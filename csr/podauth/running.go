@@ -7,12 +7,11 @@ import (
 )
 
 // Running reports whether the pod with a csr.PodHash is live, and it or another live pod on its node has the service
-// account. For a node agent, that is the pod whose identity it has requested. known is false if pods are not watched.
+// account. For a node agent, that is the pod whose identity it has requested. known is false for an invalid hash.
 // It uses the last known state while the watch is broken, and assumes that a pod runs until pods have been listed.
-func (c *Cluster) Running(hash []byte, namespace, account string) (running, known bool) {
-	w := c.pods
+func (w *PodIndex) Running(hash []byte, namespace, account string) (running, known bool) {
 	now := time.Now()
-	if w == nil || len(hash) != len(podHash{}) {
+	if len(hash) != len(podHash{}) {
 		return false, false
 	}
 	if _, listed := w.watch.Lag(now); !listed {
@@ -28,42 +27,21 @@ func (c *Cluster) Running(hash []byte, namespace, account string) (running, know
 	return p.nodeAccount() == at || w.livesAt(at, now), true
 }
 
-// PodsKnown reports whether pods are watched, and whether the watch is up to date.
-func (c *Cluster) PodsKnown() (watched, synced bool) {
-	if c.pods == nil {
-		return false, false
-	}
-	return true, isCurrent(c.pods.watch.Lag(time.Now()))
-}
-
 // PodGone reports whether the watch has seen the pod with the given csr.PodHash terminate or be deleted.
-func (c *Cluster) PodGone(hash []byte) bool {
-	if c.pods == nil || len(hash) != len(podHash{}) {
+func (w *PodIndex) PodGone(hash []byte) bool {
+	if len(hash) != len(podHash{}) {
 		return false
 	}
 	now := time.Now()
-	p, gone := c.pods.hashed(podHash(hash), now)
+	p, gone := w.hashed(podHash(hash), now)
 	return gone || (p != nil && !p.alive(now))
 }
 
-// LivePod returns the pod with a csr.PodHash, or nil if it has finished, is being deleted, or is on a node that
-// Kubernetes has given up. Pods must be watched.
-func (c *Cluster) LivePod(hash [16]byte) *podwatch.Pod {
-	w := c.pods
+// stayingOn returns the pods of a node that have not finished and are not being deleted.
+func (w *PodIndex) stayingOn(node string) (all []*podwatch.Pod) {
 	w.mu.RLock()
 	defer w.mu.RUnlock()
-	if p := w.byHash.Get(hash); p != nil && p.stays() && !w.givenUp(p.Node, time.Now()) {
-		return (*podwatch.Pod)(p)
-	}
-	return nil
-}
-
-// LivePodsOn returns the pods of a node that LivePod would return.
-func (c *Cluster) LivePodsOn(node string) (all []*podwatch.Pod) {
-	w := c.pods
-	w.mu.RLock()
-	defer w.mu.RUnlock()
-	if n := w.byNode[node]; n != nil && !w.givenUp(node, time.Now()) {
+	if n := w.byNode[node]; n != nil {
 		for _, p := range n.pods {
 			if p.stays() {
 				all = append(all, (*podwatch.Pod)(p))

@@ -1,6 +1,7 @@
 package podauth
 
 import (
+	"log/slog"
 	"slices"
 
 	corev1 "k8s.io/api/core/v1"
@@ -20,22 +21,19 @@ type finishedPod struct {
 func (*finishedPod) GetObjectKind() schema.ObjectKind { return schema.EmptyObjectKind }
 func (p *finishedPod) DeepCopyObject() runtime.Object { return new(*p) }
 
-// OnTerminated registers a function that receives the csr.PodHash of each pod whose containers have all exited, and
-// whether the pod had a hostPath volume. Call it before Run. It does nothing if pods are not watched.
+// newTerminatedWatch returns a watch that calls f as Cluster.OnTerminated describes.
 //
-// This takes a second watch. When a pod finishes, the watch of live pods receives only its previous state, which cannot
+// The watch of live pods cannot do that. When a pod finishes, it receives only the pod's previous state, which cannot
 // be told from a forced deletion.
-func (c *Cluster) OnTerminated(f func(pod []byte, hostPath bool)) {
-	if c.client == nil {
-		return
-	}
+func newTerminatedWatch(cluster string, client *Client, log *slog.Logger, f func([]byte, bool)) *kube.Watch {
 	report := func(o runtime.Object) {
 		if p := o.(*finishedPod); p.exited {
 			f(p.hash, p.hostPath)
 		}
 	}
-	c.watches = append(c.watches, &kube.Watch{
-		Client: c.client.core, Scheme: c.client.scheme, Resource: "pods", Fields: "status.phase!=Pending,status.phase!=Running", Logger: c.log,
+	return &kube.Watch{
+		Client: client.core, Scheme: client.scheme, Resource: "pods",
+		Fields: "status.phase!=Pending,status.phase!=Running", Logger: log,
 		Object: &corev1.Pod{}, List: func() runtime.Object { return &corev1.PodList{} },
 		Trim: func(o runtime.Object) runtime.Object {
 			p, ok := o.(*corev1.Pod)
@@ -43,7 +41,7 @@ func (c *Cluster) OnTerminated(f func(pod []byte, hostPath bool)) {
 				return o
 			}
 			hostPath := slices.ContainsFunc(p.Spec.Volumes, func(v corev1.Volume) bool { return v.HostPath != nil })
-			return &finishedPod{csr.PodHash(c.name, string(p.UID)), exited(&p.Status), hostPath}
+			return &finishedPod{csr.PodHash(cluster, string(p.UID)), exited(&p.Status), hostPath}
 		},
 		Put: report, Drop: report,
 		Replace: func(all []runtime.Object) {
@@ -51,7 +49,7 @@ func (c *Cluster) OnTerminated(f func(pod []byte, hostPath bool)) {
 				report(o)
 			}
 		},
-	})
+	}
 }
 
 // exited reports whether the kubelet has seen every container exit. The phase alone does not show that: the control

@@ -26,48 +26,47 @@ type Unserved struct {
 }
 
 // UnservedPods returns the Unserved pods by node, except on nodes that Kubernetes has given up. Pods must be watched.
-func (c *Cluster) UnservedPods() map[string][]Unserved {
-	w := c.pods
-	now := time.Now()
-	optedIn := c.optedIn.all()
+func (in *Inspector) UnservedPods() map[string][]Unserved {
+	var optedIn map[string]time.Time
+	if in.optedIn != nil {
+		optedIn = in.optedIn.all()
+	}
 	all := map[string][]Unserved{}
-	w.mu.RLock()
-	defer w.mu.RUnlock()
-	for p := range w.byHash.All() {
+	for p := range in.pods.all {
 		u := Unserved{Pod: (*podwatch.Pod)(p)}
-		if c.optedIn != nil && p.Injectable && !p.Pending {
+		if in.optedIn != nil && p.Injectable && !p.Pending {
 			since, byNamespace := optedIn[p.Namespace]
 			u.LacksProxy = p.OptedIn || byNamespace
 			if !p.OptedIn && !since.Before(u.Created()) {
 				u.OptedInLater = since
 			}
 		}
-		if (p.Wait != nil || p.Frozen || u.LacksProxy) && p.stays() && !w.givenUp(p.Node, now) {
+		if (p.Wait != nil || p.Frozen || u.LacksProxy) && p.stays() {
 			all[p.Node] = append(all[p.Node], u)
 		}
 	}
+	maps.DeleteFunc(all, func(node string, _ []Unserved) bool { return in.pods.NodeGivenUp(node) })
 	return all
 }
 
 // optedInNamespaces has the time at which each Namespace was labeled for injection.
 type optedInNamespaces struct {
+	watch *kube.Watch
+
 	mu    sync.Mutex
 	since map[string]time.Time
 }
 
-// all returns a copy. n may be nil.
+// all returns a copy.
 func (n *optedInNamespaces) all() map[string]time.Time {
-	if n == nil {
-		return nil
-	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return maps.Clone(n.since)
 }
 
-// WatchInjection makes UnservedPods expect a proxy in each pod that has opted in. Call it before Run.
-func (c *Cluster) WatchInjection() {
-	if c.pods == nil {
+// WatchInjection makes UnservedPods expect a proxy in each pod that has opted in. Call it before Cluster.Run.
+func (in *Inspector) WatchInjection() {
+	if in.pods == nil {
 		return
 	}
 	type namespace struct {
@@ -97,9 +96,9 @@ func (c *Cluster) WatchInjection() {
 		Put:     func(x namespace) { update(false, x) },
 		Drop:    func(x namespace) { update(false, namespace{name: x.name}) },
 		Replace: func(all []namespace) { update(true, all...) },
-	}.Attach(&kube.Watch{Logger: c.log})
-	c.optedIn = n
-	c.watches = append(c.watches, c.pods.shared.API().Watch(kube.Namespaces, watch))
+	}.Attach(&kube.Watch{Logger: in.log})
+	in.optedIn = n
+	n.watch = in.pods.shared.API().Watch(kube.Namespaces, watch)
 }
 
 // lastWritten returns a time by which a label or a data key of an object had its current value, or the zero time. It

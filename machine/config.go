@@ -1,13 +1,11 @@
 package machine
 
 import (
-	"errors"
 	"fmt"
 	"log/slog"
-	"slices"
+	"strings"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/config"
 	"github.com/chancery-project/chancery/machine/join"
 	"github.com/chancery-project/chancery/machine/proof"
@@ -43,22 +41,23 @@ type MethodConfig struct {
 	TPM *proof.TPMConfig `json:"tpm,omitempty"`
 }
 
-// Paths returns the fields that name files. c may be nil.
+// kinds lists the ways to enroll, one for each of the optional groups of a MethodConfig.
+var kinds = []kind{oidcKind, x509Kind, awsKind, tpmKind}
+
+// Paths returns the fields that name files.
 func (c *Config) Paths() (paths []*string) {
-	if c == nil {
-		return nil
-	}
 	for _, m := range c.Methods {
-		paths = slices.Concat(paths, m.OIDC.Paths(), m.X509.Paths(), m.AWS.Paths(), m.TPM.Paths())
+		for _, k := range kinds {
+			if group, set := k.configOf(&m); set {
+				paths = append(paths, group.paths()...)
+			}
+		}
 	}
 	return paths
 }
 
-// Check validates the config without reading the files that it names. c may be nil.
+// Check validates the config without reading the files that it names.
 func (c *Config) Check() error {
-	if c == nil {
-		return nil
-	}
 	if len(c.Servers) > 0 {
 		if err := join.CheckServers(c.Servers); err != nil {
 			return fmt.Errorf("machines.servers: %w", err)
@@ -80,8 +79,8 @@ func (c *Config) purgeAfter() (time.Duration, error) {
 }
 
 // methods returns the methods by name. logger may be nil.
-func (c *Config) methods(logger *slog.Logger) (map[string]*method, error) {
-	all := map[string]*method{}
+func (c *Config) methods(logger *slog.Logger) (Methods, error) {
+	all := Methods{}
 	for i, config := range c.Methods {
 		m, err := config.parse(logger)
 		if err == nil && (all[m.name] != nil || m.name == methodJoinToken) {
@@ -108,27 +107,33 @@ func (c MethodConfig) parse(logger *slog.Logger) (m *method, err error) {
 	if err != nil {
 		return nil, err
 	}
-	kinds := []bool{c.OIDC != nil, c.X509 != nil, c.AWS != nil, c.TPM != nil}
-	switch {
-	case collect.Count(kinds, func(set bool) bool { return set }) != 1:
-		return nil, errors.New("set exactly one of oidc, x509, aws and tpm")
-	case c.OIDC != nil:
-		m.kind = "oidc"
-		m.sharesSubjects = c.OIDC.Name != ""
-		m.oidc, err = proof.NewOIDC(*c.OIDC, logger)
-	case c.X509 != nil:
-		m.kind = "x509"
-		m.sharesSubjects = c.X509.Name != ""
-		m.x509, err = proof.NewX509(*c.X509)
-	case c.AWS != nil:
-		m.kind = "aws"
-		m.aws, err = proof.NewAWS(*c.AWS)
-	default:
-		m.kind = "tpm"
-		m.tpm, err = proof.NewTPM(*c.TPM)
+	k, err := c.kind()
+	if err != nil {
+		return nil, err
 	}
+	m.kind = k.key
+	group, _ := k.configOf(&c)
+	m.verifier, err = group.open(logger)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", m.kind, err)
 	}
+	m.rules = m.verifier.rules()
 	return m, nil
+}
+
+// kind returns the one kind that a method sets.
+func (c MethodConfig) kind() (kind, error) {
+	var keys []string
+	var chosen []kind
+	for _, k := range kinds {
+		keys = append(keys, k.key)
+		if _, set := k.configOf(&c); set {
+			chosen = append(chosen, k)
+		}
+	}
+	if len(chosen) != 1 {
+		last := len(keys) - 1
+		return kind{}, fmt.Errorf("set exactly one of %s and %s", strings.Join(keys[:last], ", "), keys[last])
+	}
+	return chosen[0], nil
 }

@@ -24,45 +24,61 @@ type enrollment struct{ name, uid string }
 
 // contacts holds when this replica last heard from each machine. The store has only a coarse copy.
 type contacts struct {
-	overdue chan struct{} // wakes Run: a machine has returned that may be purged before the next write
-	saved   time.Time     // see saveContacts; only Run uses it
+	state   storedState
+	file    string        // keeps the contacts across a restart; may be empty
+	overdue chan struct{} // wakes Registry.Run: a machine has returned that may be purged before the next write
+	saved   time.Time     // see save; only Registry.Run uses it
 
 	mu   sync.Mutex
 	last map[enrollment]time.Time
 }
 
-// Seen records a contact of an authenticated machine. Open streams call it regularly.
-func (r *Registry) Seen(name, uid string) {
-	r.contacts.mu.Lock()
-	defer r.contacts.mu.Unlock()
-	r.contacts.last[enrollment{name, uid}] = time.Now().UTC().Truncate(time.Second)
+// openContacts returns the contacts that a file has kept, if any.
+func openContacts(state storedState, file string) *contacts {
+	c := &contacts{state: state, file: file, overdue: make(chan struct{}, 1), last: map[enrollment]time.Time{}}
+	c.load(file)
+	return c
+}
+
+// record records a contact of an authenticated machine.
+func (c *contacts) record(name, uid string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.last[enrollment{name, uid}] = time.Now().UTC().Truncate(time.Second)
 }
 
 // returned records a contact. If the stored contact is older than half of the purge period, it has the new one stored
 // at once, so that the machine is not purged.
-func (r *Registry) returned(name string, m *document.Machine) {
-	r.Seen(name, m.UID)
-	if after := r.document().Purge.After; after > 0 && time.Since(m.Seen()) > after/2 {
-		notify.Wake(r.contacts.overdue)
+func (c *contacts) returned(name string, m *document.Machine) {
+	c.record(name, m.UID)
+	if after := c.state.document().Purge.After; after > 0 && time.Since(m.Seen()) > after/2 {
+		notify.Wake(c.overdue)
 	}
 }
 
 // lastSeen returns the latest contact that this replica knows of.
-func (r *Registry) lastSeen(name string, m *document.Machine) time.Time {
-	r.contacts.mu.Lock()
-	defer r.contacts.mu.Unlock()
-	return clock.Later(m.Seen(), r.contacts.last[enrollment{name, m.UID}])
+func (c *contacts) lastSeen(name string, m *document.Machine) time.Time {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return clock.Later(m.Seen(), c.last[enrollment{name, m.UID}])
 }
 
 // resolution returns how far a stored contact may lag: one second for each machine, from an hour to a day. Growing with
 // the number of machines keeps the bytes written in a day about constant. It is shorter if the purge needs that. It
 // takes the purge period from the document and not from the config, so that replicas with different configs agree.
-func (r *Registry) resolution() time.Duration {
-	lag := min(max(time.Duration(rows.Machines.Len(r.env.Rows))*time.Second, time.Hour), 24*time.Hour)
-	if after := r.document().Purge.After; after > 0 {
+func (c *contacts) resolution() time.Duration {
+	lag := min(max(time.Duration(rows.Machines.Len(c.state.rows))*time.Second, time.Hour), 24*time.Hour)
+	if after := c.state.document().Purge.After; after > 0 {
 		return min(lag, after/purgeSteps)
 	}
 	return lag
+}
+
+// all returns a copy of the contacts.
+func (c *contacts) all() map[enrollment]time.Time {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return maps.Clone(c.last)
 }
 
 // snapshot returns a copy of the contacts, and forgets the machines that are gone.
@@ -132,20 +148,20 @@ func dueBatches(
 	return due
 }
 
-// storeContacts writes the contacts that the store lags behind.
-func (r *Registry) storeContacts(ctx context.Context) error {
-	if r.env.Replica.Clock().MayLead() != nil { // a wrong clock would replace true times with wrong ones
+// store writes the contacts that the store lags behind.
+func (c *contacts) store(ctx context.Context) error {
+	if c.state.replica.Clock().MayLead() != nil { // a wrong clock would replace true times with wrong ones
 		return nil
 	}
-	all := r.contacts.snapshot(r.env.Rows)
-	resolution := r.resolution()
-	recovered := r.recovered()
-	due := dueBatches(r.env.Rows, all, resolution, recovered)
+	all := c.snapshot(c.state.rows)
+	resolution := c.resolution()
+	recovered := c.state.recovered()
+	due := dueBatches(c.state.rows, all, resolution, recovered)
 	for _, machines := range due {
-		if backlogged(r.env.Rows) {
+		if backlogged(c.state.rows) {
 			return nil
 		}
-		if err := r.env.Rows.Change(ctx, func(tx *rows.Tx) error {
+		if err := c.state.rows.Change(ctx, func(tx *rows.Tx) error {
 			tx.Share = shareOfJoins // a full store must not make its machines look stale
 			for _, e := range machines {
 				if lagOf(tx, e, all[e], recovered) >= resolution/3 { // another replica may have stored one meanwhile

@@ -9,23 +9,23 @@ import (
 	"github.com/chancery-project/chancery/internal/infile"
 )
 
-// saveContacts writes the contacts to this replica's disk, at most once in an interval. Each line is "NAME UID
+// save writes the contacts to this replica's disk, at most once in an interval. Each line is "NAME UID
 // UNIX-TIME".
-func (r *Registry) saveContacts(interval time.Duration) {
-	if r.env.ContactsFile == "" || time.Since(r.contacts.saved) < interval {
+func (c *contacts) save(interval time.Duration) {
+	if c.file == "" || time.Since(c.saved) < interval {
 		return
 	}
-	r.contacts.saved = time.Now()
+	c.saved = time.Now()
 	var data []byte
-	for e, at := range r.contacts.snapshot(r.env.Rows) {
+	for e, at := range c.snapshot(c.state.rows) {
 		data = fmt.Appendln(data, e.name, e.uid, at.Unix())
 	}
 	if data != nil {
-		_ = durable.Replace(r.env.ContactsFile, data, 0o600) // the store has a coarse copy
+		_ = durable.Replace(c.file, data, 0o600) // the store has a coarse copy
 	}
 }
 
-// load reads what saveContacts wrote. It skips damaged lines, and those of a clock that was ahead.
+// load reads what save wrote. It skips damaged lines, and those of a clock that was ahead.
 func (c *contacts) load(file string) {
 	data, _ := infile.Read(file, 256<<20)
 	for line := range bytes.Lines(data) {

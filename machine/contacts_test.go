@@ -72,7 +72,7 @@ func (f *idleFleet) check(err error) {
 
 // enroll adds machines with one registration each. They enrolled at different times in the last hour.
 func (f *idleFleet) enroll(n int) {
-	f.check(f.replicas[0].env.Rows.Change(f.tb.Context(), func(tx *rows.Tx) error {
+	f.check(f.replicas[0].state.rows.Change(f.tb.Context(), func(tx *rows.Tx) error {
 		for range n {
 			i := len(f.machines)
 			key := make([]byte, ed25519.PublicKeySize)
@@ -94,10 +94,10 @@ func (f *idleFleet) enroll(n int) {
 
 // flush does what the leader does after each change.
 func (f *idleFleet) flush() {
-	leader := f.replicas[0].env
-	f.check(leader.Replica.Confirm(f.tb.Context()))
-	if d := leader.Rows.Document(); d.Rows != nil && len(d.Rows.Pending) > 32 {
-		f.check(leader.Rows.Flush(f.tb.Context()))
+	leader := f.replicas[0].state
+	f.check(leader.replica.Confirm(f.tb.Context()))
+	if d := leader.rows.Document(); d.Rows != nil && len(d.Rows.Pending) > 32 {
+		f.check(leader.rows.Flush(f.tb.Context()))
 	}
 }
 
@@ -112,38 +112,40 @@ func (f *idleFleet) run(d time.Duration, storeContacts func(*Registry, context.C
 		}
 		for _, r := range f.replicas {
 			f.follow(r)
-			before := r.document().Version
+			before := r.state.document().Version
 			f.check(storeContacts(r, f.tb.Context()))
-			if r.document().Version != before {
+			if r.state.document().Version != before {
 				f.flush()
 			}
 		}
 		for _, e := range f.machines {
-			worst = max(worst, lagOf(f.replicas[0].env.Rows, e, f.now, time.Time{}))
+			worst = max(worst, lagOf(f.replicas[0].state.rows, e, f.now, time.Time{}))
 		}
 	}
 	return worst
 }
 
 func (f *idleFleet) follow(r *Registry) {
-	if r.document().Version != f.replicas[0].document().Version {
-		f.check(r.env.Replica.Confirm(f.tb.Context()))
+	if r.state.document().Version != f.replicas[0].state.document().Version {
+		f.check(r.state.replica.Confirm(f.tb.Context()))
 	}
 }
+
+func storeByShard(r *Registry, ctx context.Context) error { return r.contacts.store(ctx) }
 
 // storeEachWhenDue is the baseline. It stores a contact when that contact is due, whatever its shard.
 func storeEachWhenDue(r *Registry, ctx context.Context) error {
 	var due []enrollment
-	resolution := time.Duration(rows.Machines.Len(r.env.Rows)) * time.Second
+	resolution := time.Duration(rows.Machines.Len(r.state.rows)) * time.Second
 	for e, at := range r.contacts.last {
-		if lagOf(r.env.Rows, e, at, time.Time{}) >= resolution {
+		if lagOf(r.state.rows, e, at, time.Time{}) >= resolution {
 			due = append(due, e)
 		}
 	}
 	if len(due) == 0 {
 		return nil
 	}
-	return r.env.Rows.Change(ctx, func(tx *rows.Tx) error {
+	return r.state.rows.Change(ctx, func(tx *rows.Tx) error {
 		for _, e := range due {
 			m := rows.Machines.Get(tx, e.name)
 			m.LastSeen = r.contacts.last[e]
@@ -167,15 +169,15 @@ func TestContactsAreStoredShardByShard(t *testing.T) {
 	st := &countedShards{SQLite: pkitest.Must(store.CreateSQLite(t.Context(), filepath.Join(t.TempDir(), "state.db")))}
 	defer st.Close()
 	f := newIdleFleet(t, st, 2400)
-	resolution := f.replicas[0].resolution()
-	shards := len(f.replicas[0].document().Rows.Shards)
+	resolution := f.replicas[0].contacts.resolution()
+	shards := len(f.replicas[0].state.document().Rows.Shards)
 	if shards < 2 {
 		t.Fatalf("the fleet fits in %d shard", shards)
 	}
-	lag := f.run(2*resolution, (*Registry).storeContacts)
+	lag := f.run(2*resolution, storeByShard)
 	st.writes = 0
 	const periods = 2
-	if lag = max(lag, f.run(periods*resolution, (*Registry).storeContacts)); lag >= resolution {
+	if lag = max(lag, f.run(periods*resolution, storeByShard)); lag >= resolution {
 		t.Errorf("a stored contact lagged by %s; the resolution is %s", lag, resolution)
 	}
 	if most := (periods + 1) * shards * len(f.replicas); st.writes == 0 || st.writes > most {
@@ -193,7 +195,7 @@ func BenchmarkIdleMachines(b *testing.B) {
 		warm, measure time.Duration
 	}{
 		{"baseline", storeEachWhenDue, 0, time.Hour},
-		{"chancery", (*Registry).storeContacts, 6 * time.Hour, 24 * time.Hour},
+		{"chancery", storeByShard, 6 * time.Hour, 24 * time.Hour},
 	} {
 		b.Run(c.name, func(b *testing.B) {
 			st := pkitest.Must(kubestore.Create(b.Context(),
@@ -216,7 +218,7 @@ func BenchmarkIdleMachines(b *testing.B) {
 // spread stores contacts that fall due evenly, a second apart, as in a fleet that has grown over time.
 func (f *idleFleet) spread() {
 	for first := 0; first < len(f.machines); first += 1000 {
-		f.check(f.replicas[0].env.Rows.Change(f.tb.Context(), func(tx *rows.Tx) error {
+		f.check(f.replicas[0].state.rows.Change(f.tb.Context(), func(tx *rows.Tx) error {
 			for i, e := range f.machines[first:min(first+1000, len(f.machines))] {
 				m := rows.Machines.Get(tx, e.name)
 				m.LastSeen = f.now.Add(-time.Duration((first+i)*7919%len(f.machines)) * time.Second)

@@ -8,7 +8,12 @@
 // by certificate, because its certificate would expire while it is switched off for a long time. A TPM's challenge is a
 // MAC under the sealing key, so any replica can check the answer.
 //
+// A [Registry] joins the parts: the [Enroller], the [Authenticator] and the admin [Service].
+//
 // # Enrollment
+//
+// Each kind of method implements the interface verifier, in a file such as method_oidc.go. A new kind needs such a file,
+// and its group of the config: a field of [MethodConfig], with an entry in the list kinds below that.
 //
 // A join token holds the server's address, the trust domain, the CA pin and a secret. The machine verifies the server
 // before it sends the secret, and the server stores only its hash. A repeated join with the same state directory works

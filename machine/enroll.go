@@ -7,18 +7,21 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"log/slog"
 	"time"
 
+	"golang.org/x/time/rate"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
-	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/revocation"
 	"github.com/chancery-project/chancery/ca/rows"
 	"github.com/chancery-project/chancery/csr"
-	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/machine/join"
+	"github.com/chancery-project/chancery/machine/proof"
 )
 
 // Events of the audit log.
@@ -30,55 +33,23 @@ const (
 // maxRequest bounds an EnrollRequest, which may hold a certificate chain.
 const maxRequest = 256 << 10
 
-// candidate is a machine whose credential has been verified.
-type candidate struct {
-	name       string
-	machine    document.Machine // without UID and times
-	credential string           // identifies it in the audit log
-	lifetime   time.Duration    // of the enrollment; 0 for no limit
-	share      int              // see Registry.add
-	replaces   bool             // whether it may replace an earlier enrollment of the same subject
-
-	// check returns a denial if the stored rows do not allow the credential. Otherwise it reports whether the
-	// credential has been used.
-	check func(v rows.Reader, now time.Time) (used bool, denial *csr.Denial)
-	// spend records the use of the credential.
-	spend func(tx *rows.Tx, now time.Time)
-}
-
-// errRetried means that an earlier call has enrolled the same key with the same credential.
-var errRetried = errors.New("already enrolled")
-
-// admit returns nil if the stored rows let the candidate enroll, and otherwise errRetried or a *csr.Denial.
-func (c *candidate) admit(v rows.Reader, now time.Time) error {
-	used, denial := c.check(v, now)
-	existing := live(v, c.name, now)
-	sameSubject := existing != nil && existing.Method == c.machine.Method && existing.Subject == c.machine.Subject
-	switch {
-	case denial != nil:
-		return denial
-	case used && sameSubject && bytes.Equal(existing.Key, c.machine.Key):
-		return errRetried
-	case used:
-		return deny(codes.Unauthenticated, csr.ReasonTokenReplayed,
-			"the token has already enrolled a machine; each enrollment needs a new one")
-	case existing != nil && !(sameSubject && c.replaces):
-		return deny(codes.AlreadyExists, csr.ReasonMachineName,
-			"another machine has been enrolled as %s since %s; %s", c.name, text.Time(existing.Enrolled),
-			replaceAdvice(c.name, existing))
-	}
-	return nil
-}
-
-// admitNow calls admit with a consistent view of the table as it is now.
-func (c *candidate) admitNow(t *rows.Table) (err error) {
-	t.Read(func(v rows.Reader) { err = c.admit(v, time.Now()) })
-	return err
+// Enroller verifies the credentials of new machines, and stores them. It is safe for concurrent use.
+type Enroller struct {
+	state       storedState
+	reload      *reloader
+	contacts    *contacts
+	methods     Methods
+	writes      *rate.Limiter // of enrollments
+	profile     *ca.Profile
+	sealer      proof.MACKey
+	revocations interface{ Revoked() *revocation.Set }
+	log         *audit.Log
+	logger      *slog.Logger
 }
 
 // Enroll handles the Enroll RPC, for csr.Service.EnrollmentService.
-func (r *Registry) Enroll(ctx context.Context, call *csr.EnrollCall) (proto.Message, *csr.Denial) {
-	resp, err := r.enroll(ctx, call)
+func (e *Enroller) Enroll(ctx context.Context, call *csr.EnrollCall) (proto.Message, *csr.Denial) {
+	resp, err := e.enroll(ctx, call)
 	if d, ok := errors.AsType[*csr.Denial](err); ok {
 		return nil, d
 	} else if err != nil {
@@ -89,53 +60,74 @@ func (r *Registry) Enroll(ctx context.Context, call *csr.EnrollCall) (proto.Mess
 
 // enroll verifies the request's credential, checks that the machine may enroll, and stores it. A TPM's first request
 // only gets a challenge.
-func (r *Registry) enroll(ctx context.Context, call *csr.EnrollCall) (*adminv1.EnrollResponse, error) {
+func (e *Enroller) enroll(ctx context.Context, call *csr.EnrollCall) (*adminv1.EnrollResponse, error) {
 	q, err := readRequest(call)
 	if err != nil {
 		return nil, err
 	}
-	if q.GetTpm() != nil && len(q.GetTpm().GetSecret()) == 0 {
-		return r.challenge(q)
-	}
 	var c *candidate
-	if q.GetMethod() == "" {
-		c, err = r.byJoinToken(ctx, q)
+	var challenge *adminv1.TPMChallenge
+	if q.GetMethod() == "" && !asksForChallenge(q) {
+		c, err = e.byJoinToken(ctx, q)
 	} else {
-		c, err = r.byMethod(ctx, q)
+		c, challenge, err = e.byMethod(ctx, q)
 	}
 	if err != nil {
 		return nil, err
 	}
+	if challenge != nil {
+		return &adminv1.EnrollResponse{Challenge: challenge}, nil
+	}
 	c.machine.Key = q.GetKey()
-	id, err := r.id(c.machine.Path)
+	id, err := e.state.id(c.machine.Path)
 	if err == nil {
-		err = CheckProfile(id, r.env.Profile)
+		err = CheckProfile(id, e.profile)
 	}
 	if err != nil {
 		return nil, deny(codes.PermissionDenied, csr.ReasonIdentity, "%v", err)
 	}
 	call.Verified(c.name, id, c.credential)
-	if r.env.Revocations.Revoked().Identity(id.String()) {
+	if e.revocations.Revoked().Identity(id.String()) {
 		return nil, deny(codes.PermissionDenied, csr.ReasonRevoked, "%s is revoked until an admin restores it", id)
 	}
-	err = c.admitNow(r.env.Rows)
+	err = c.admitNow(e.state.rows)
 	if _, denied := errors.AsType[*csr.Denial](err); denied { // an admin may just have lifted the cause
-		r.reload.wait(ctx)
-		err = c.admitNow(r.env.Rows)
+		e.reload.wait(ctx)
+		err = c.admitNow(e.state.rows)
 	}
 	if err == nil {
-		err = r.store(ctx, c, audit.Record{SPIFFEID: id.String(), Requester: call.Requester()})
+		err = e.store(ctx, c, audit.Record{SPIFFEID: id.String(), Requester: call.Requester()})
 	}
 	if err != nil && !errors.Is(err, errRetried) {
 		return nil, err
 	}
-	m := rows.Machines.Get(r.env.Rows, c.name)
+	m := rows.Machines.Get(e.state.rows, c.name)
 	if m == nil || !bytes.Equal(m.Key, q.GetKey()) {
 		return nil, deny(codes.Aborted, csr.ReasonMachineUnknown, "%s was evicted or replaced as it enrolled", c.name)
 	}
 	return &adminv1.EnrollResponse{
-		Machine: r.describe(c.name, m), Cluster: csr.MachineCluster, Version: r.document().Version,
+		Machine: describe(e.state, e.contacts, c.name, m), Cluster: csr.MachineCluster,
+		Version: e.state.document().Version,
 	}, nil
+}
+
+// byMethod verifies the credential of a configured method. It returns either a candidate or a challenge.
+func (e *Enroller) byMethod(ctx context.Context, q *adminv1.EnrollRequest) (*candidate, *adminv1.TPMChallenge, error) {
+	m, err := e.methods.of(q)
+	if err != nil {
+		return nil, nil, err
+	}
+	bundleKey, err := e.state.bundleKey()
+	if err != nil {
+		return nil, nil, err
+	}
+	binding := proof.Binding{BundleKey: bundleKey, MachineKey: q.GetKey()}
+	got, err := m.verifier.verify(ctx, attempt{request: q, binding: binding, mac: e.sealer, now: time.Now()})
+	if err != nil || got.challenge != nil {
+		return nil, got.challenge, err
+	}
+	c, err := m.candidate(got.Result, q.GetKey())
+	return c, nil, err
 }
 
 // readRequest reads an EnrollRequest, and checks that the key to be enrolled has signed it.
@@ -157,8 +149,8 @@ func readRequest(call *csr.EnrollCall) (*adminv1.EnrollRequest, error) {
 }
 
 // store adds a candidate and spends its credential in the same change.
-func (r *Registry) store(ctx context.Context, c *candidate, record audit.Record) error {
-	if !r.writes.Allow() {
+func (e *Enroller) store(ctx context.Context, c *candidate, record audit.Record) error {
+	if !e.writes.Allow() {
 		d := deny(codes.ResourceExhausted, csr.ReasonBusy, "too many machines are enrolling; try again")
 		d.RetryAfter = time.Second
 		return d
@@ -167,13 +159,13 @@ func (r *Registry) store(ctx context.Context, c *candidate, record audit.Record)
 	m.UID = rand.Text()[:16]
 	record.Event = EventEnrolling
 	record.Detail = fmt.Sprintf("machine %s (UID %s) by method %s as %s", c.name, m.UID, m.Method, m.Subject)
-	if old := live(r.env.Rows, c.name, time.Now()); old != nil {
+	if old := live(e.state.rows, c.name, time.Now()); old != nil {
 		record.Detail += ", replacing UID " + old.UID
 	}
-	if err := r.env.Log.Append(record); err != nil {
+	if err := e.log.Append(record); err != nil {
 		return err
 	}
-	err := r.add(ctx, c.share, func(tx *rows.Tx, now time.Time) error {
+	err := e.state.add(ctx, c.share, func(tx *rows.Tx, now time.Time) error {
 		if err := c.admit(tx, now); err != nil {
 			return err
 		}
@@ -189,8 +181,8 @@ func (r *Registry) store(ctx context.Context, c *candidate, record audit.Record)
 	if err != nil {
 		return err
 	}
-	r.env.Logger.Info("machine enrolled", "machine", c.name, "spiffe_id", record.SPIFFEID, "method", m.Method,
+	e.logger.Info("machine enrolled", "machine", c.name, "spiffe_id", record.SPIFFEID, "method", m.Method,
 		"remote", record.Requester.Remote)
 	record.Event = EventEnrolled
-	return r.env.Log.Append(record)
+	return e.log.Append(record)
 }

@@ -1,13 +1,8 @@
 package machine
 
 import (
-	"bytes"
 	"cmp"
 	"context"
-	"crypto/rand"
-	"crypto/sha256"
-	"crypto/subtle"
-	"encoding/binary"
 	"encoding/hex"
 	"fmt"
 	"time"
@@ -20,96 +15,17 @@ import (
 	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/rows"
-	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/machine/join"
 	"github.com/chancery-project/chancery/machine/selector"
 	"github.com/chancery-project/chancery/trust"
 )
 
-const (
-	methodJoinToken = rows.MethodJoinToken
-	maxTokenTTL     = 30 * 24 * time.Hour
-	// secretSize is the length of a join token's secret: the expiry in 8 bytes of Unix seconds, followed by 24 random
-	// bytes. Because the secret has the expiry, a token that was pruned is still refused as expired, and not as
-	// unknown.
-	secretSize = 8 + 24
-)
-
-func newSecret(expires time.Time) []byte {
-	secret := make([]byte, secretSize)
-	binary.BigEndian.PutUint64(secret, uint64(expires.Unix()))
-	rand.Read(secret[8:])
-	return secret
-}
-
-// tokenID returns the public ID and the stored hash of a secret.
-func tokenID(secret []byte) (id string, hash []byte) {
-	sum := sha256.Sum256(secret)
-	return hex.EncodeToString(sum[:6]), sum[:]
-}
-
-// byJoinToken verifies a join token.
-func (r *Registry) byJoinToken(ctx context.Context, q *adminv1.EnrollRequest) (*candidate, error) {
-	secret := q.GetCredential()
-	if len(secret) != secretSize {
-		return nil, deny(codes.Unauthenticated, csr.ReasonTokenMalformed, "the credential is not a join token")
-	}
-	id, hash := tokenID(secret)
-	expires := time.Unix(int64(binary.BigEndian.Uint64(secret)), 0)
-	find := func(v rows.Reader, now time.Time) (*document.JoinToken, *csr.Denial) {
-		if !now.Before(expires) {
-			return spentBy(v, id, q.GetKey(), expires)
-		}
-		if t := rows.JoinTokens.Get(v, id); t != nil && subtle.ConstantTimeCompare(t.Hash, hash) == 1 {
-			return t, nil
-		}
-		return nil, deny(codes.Unauthenticated, csr.ReasonJoinToken, "join token %s does not exist", id)
-	}
-	t, denial := find(r.env.Rows, time.Now())
-	if denial != nil && denial.Reason == csr.ReasonJoinToken { // another replica may just have created it
-		if err := r.catchUp(ctx); err != nil {
-			return nil, err
-		}
-		t, denial = find(r.env.Rows, time.Now())
-	}
-	if denial != nil {
-		return nil, denial
-	}
-	return &candidate{
-		name: t.Name, credential: "join-token=" + id, share: shareOfJoins,
-		machine: document.Machine{
-			Path: t.Path, Selectors: t.Selectors, Group: t.Group, Method: methodJoinToken, Subject: id,
-		},
-		check: func(v rows.Reader, now time.Time) (bool, *csr.Denial) {
-			t, denial := find(v, now)
-			return t != nil && !t.Used.IsZero(), denial
-		},
-		spend: func(tx *rows.Tx, now time.Time) {
-			spent := rows.JoinTokens.Get(tx, id)
-			spent.Used = now
-			rows.JoinTokens.Put(tx, id, spent)
-		},
-	}, nil
-}
-
-// spentBy handles an expired token. If the token has enrolled this key, that machine has missed the response and is
-// retrying, so spentBy returns the token as used. Otherwise it refuses the token.
-func spentBy(v rows.Reader, id string, key []byte, expires time.Time) (*document.JoinToken, *csr.Denial) {
-	for _, m := range rows.Machines.Find(v, rows.EnrolledBy(id)) {
-		if bytes.Equal(m.Value.Key, key) {
-			return &document.JoinToken{Name: m.Name, Path: m.Value.Path, Used: m.Value.Enrolled}, nil
-		}
-	}
-	return nil, deny(codes.Unauthenticated, csr.ReasonTokenExpired, "join token %s expired at %s", id,
-		text.Time(expires))
-}
-
 // CreateJoinToken creates a single-use token that enrolls one machine. The store gets only the hash of its secret.
-func (s Service) CreateJoinToken(
+func (s *Service) CreateJoinToken(
 	ctx context.Context, q *adminv1.CreateJoinTokenRequest,
 ) (*adminv1.CreateJoinTokenResponse, error) {
-	actor, err := s.env.ActorOf(ctx)
+	actor, err := s.actorOf(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -117,12 +33,12 @@ func (s Service) CreateJoinToken(
 	if err != nil {
 		return nil, status.Error(codes.InvalidArgument, err.Error())
 	}
-	key, err := s.bundleKey()
+	key, err := s.state.bundleKey()
 	if err != nil {
 		return nil, status.Error(codes.FailedPrecondition, err.Error())
 	}
-	d := s.document()
-	td := s.env.Replica.Domain()
+	d := s.state.document()
+	td := s.state.replica.Domain()
 	content.TrustDomain = d.CurrentDomain(td).String()
 	content.Generation = d.Of(td).Generation
 	content.Pin, _ = hex.DecodeString(trust.KeyFingerprint(key))
@@ -131,12 +47,12 @@ func (s Service) CreateJoinToken(
 	if err != nil {
 		return nil, status.Error(codes.InvalidArgument, err.Error())
 	}
-	if err := access.Record(ctx, s.env.Log, actor, fmt.Sprintf(
+	if err := access.Record(ctx, s.log, actor, fmt.Sprintf(
 		"join-token create %s: machine %s, path %s, group %q, selectors %q, expires %s",
 		id, t.Name, t.Path, t.Group, t.Selectors, text.Time(t.Expires))); err != nil {
 		return nil, err
 	}
-	err = s.add(ctx, shareOfNewTokens, func(tx *rows.Tx, now time.Time) error {
+	err = s.state.add(ctx, shareOfNewTokens, func(tx *rows.Tx, now time.Time) error {
 		if live(tx, t.Name, now) != nil {
 			return fmt.Errorf("machine %s is already enrolled; to replace it, run `chancery machine evict %[1]s` first",
 				t.Name)
@@ -151,7 +67,7 @@ func (s Service) CreateJoinToken(
 }
 
 // newToken validates a request, and returns the token's ID, its stored form, and its secret and servers.
-func (r *Registry) newToken(
+func (s *Service) newToken(
 	q *adminv1.CreateJoinTokenRequest,
 ) (id string, t *document.JoinToken, content *adminv1.JoinTokenContent, err error) {
 	ttl := q.GetTtl().AsDuration()
@@ -161,10 +77,10 @@ func (r *Registry) newToken(
 	t = &document.JoinToken{Expires: time.Now().UTC().Add(ttl).Round(time.Second), Group: q.GetGroup()}
 	content = &adminv1.JoinTokenContent{Secret: newSecret(t.Expires), Servers: q.GetServers()}
 	if len(content.Servers) == 0 {
-		content.Servers = r.servers
+		content.Servers = s.servers
 	}
 	if len(content.Servers) == 0 {
-		content.Servers = []string{r.env.Address()}
+		content.Servers = []string{s.address()}
 	}
 	id, t.Hash = tokenID(content.Secret)
 	// The holder must not choose the name, because a name selects registrations.
@@ -175,16 +91,16 @@ func (r *Registry) newToken(
 	if t.Group != "" {
 		groupErr = checkName("group", t.Group)
 	}
-	domains := r.document().Names(r.env.Replica.Domain())
-	spiffeID, pathErr := ParseID(cmp.Or(q.GetId(), defaultPath(t.Name)), domains, r.env.Profile)
+	domains := s.state.document().Names(s.state.replica.Domain())
+	spiffeID, pathErr := ParseID(cmp.Or(q.GetId(), defaultPath(t.Name)), domains, s.profile)
 	t.Path = spiffeID.Path()
 	return id, t, content,
 		cmp.Or(checkName("name", t.Name), groupErr, pathErr, selectorErr, join.CheckServers(content.Servers))
 }
 
 // tokenInfo returns a join token as the admin API shows it.
-func (r *Registry) tokenInfo(id string, t *document.JoinToken) *adminv1.JoinTokenInfo {
-	spiffeID, _ := r.id(t.Path)
+func (s *Service) tokenInfo(id string, t *document.JoinToken) *adminv1.JoinTokenInfo {
+	spiffeID, _ := s.state.id(t.Path)
 	return &adminv1.JoinTokenInfo{
 		Id: id, Name: t.Name, SpiffeId: spiffeID.String(), Group: t.Group, Selectors: t.Selectors,
 		Expires: timestamppb.New(t.Expires), Used: !t.Used.IsZero(),
@@ -192,13 +108,13 @@ func (r *Registry) tokenInfo(id string, t *document.JoinToken) *adminv1.JoinToke
 }
 
 // ListJoinTokens returns one page of the join tokens, without their secrets.
-func (s Service) ListJoinTokens(
+func (s *Service) ListJoinTokens(
 	ctx context.Context, q *adminv1.ListJoinTokensRequest,
 ) (*adminv1.ListJoinTokensResponse, error) {
-	if err := access.RecordedRead(ctx, s.env.ActorOf, s.env.RecordRead, "join-token list"); err != nil {
+	if err := access.RecordedRead(ctx, s.actorOf, s.recordRead, "join-token list"); err != nil {
 		return nil, err
 	}
-	page, next, err := rows.JoinTokens.Page(s.env.Rows.For(ctx), q.GetPageToken(), int(q.GetPageSize()))
+	page, next, err := rows.JoinTokens.Page(s.state.rows.For(ctx), q.GetPageToken(), int(q.GetPageSize()))
 	if err != nil {
 		return nil, status.Error(codes.InvalidArgument, err.Error())
 	}
@@ -210,7 +126,7 @@ func (s Service) ListJoinTokens(
 }
 
 // DeleteJoinToken deletes a join token that has not been used.
-func (s Service) DeleteJoinToken(
+func (s *Service) DeleteJoinToken(
 	ctx context.Context, q *adminv1.DeleteJoinTokenRequest,
 ) (*adminv1.DeleteJoinTokenResponse, error) {
 	id := q.GetId()
@@ -218,10 +134,10 @@ func (s Service) DeleteJoinToken(
 	if b, err := hex.DecodeString(id); err != nil || len(b) != 6 {
 		return nil, status.Error(codes.InvalidArgument, "expected a token's ID from `chancery join-token list`")
 	}
-	if err := access.Audited(ctx, s.env.ActorOf, s.env.Log, "join-token delete "+id); err != nil {
+	if err := access.Audited(ctx, s.actorOf, s.log, "join-token delete "+id); err != nil {
 		return nil, err
 	}
-	err := s.env.Rows.Change(ctx, func(tx *rows.Tx) error {
+	err := s.state.rows.Change(ctx, func(tx *rows.Tx) error {
 		switch t := rows.JoinTokens.Get(tx, id); {
 		case t == nil:
 			return fmt.Errorf("there is no join token %s; `chancery join-token list` prints them", id)

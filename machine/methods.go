@@ -1,15 +1,13 @@
 package machine
 
 import (
-	"bytes"
 	"cmp"
-	"context"
 	"crypto/sha256"
 	"fmt"
+	"log/slog"
 	"time"
 
 	"google.golang.org/grpc/codes"
-	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/ca/document"
@@ -19,103 +17,83 @@ import (
 	"github.com/chancery-project/chancery/machine/proof"
 )
 
-// method is a parsed MethodConfig. Exactly one of its verifiers is set.
+// Methods holds the configured enrollment methods by name. It is immutable.
+type Methods map[string]*method
+
+// Broken reads the files of all methods, and returns the errors by the method's name.
+func (all Methods) Broken() map[string]error {
+	broken := map[string]error{}
+	for name, m := range all {
+		if err := m.verifier.CheckFiles(); err != nil {
+			broken[name] = fmt.Errorf("%s: %w", m.kind, err)
+		}
+	}
+	return broken
+}
+
+// BrokenMethodsOf reads the files of a config's enrollment methods, and returns the errors that Methods.Broken would.
+// It needs no running server. c may be nil.
+func BrokenMethodsOf(c *Config) (map[string]error, error) {
+	if c == nil {
+		return nil, nil
+	}
+	methods, err := c.methods(slog.New(slog.DiscardHandler))
+	return methods.Broken(), err
+}
+
+// of returns the method that a request names, if the request has the proofs that it takes.
+func (all Methods) of(q *adminv1.EnrollRequest) (*method, error) {
+	m := all[q.GetMethod()]
+	if m == nil {
+		return nil, deny(codes.Unauthenticated, csr.ReasonEnrollMethod, "machines.methods has no %.80q", q.GetMethod())
+	}
+	if proofsOf(q) != m.rules.proofs {
+		return nil, deny(codes.Unauthenticated, csr.ReasonEnrollMethod, "method %s takes another kind of credential", m.name)
+	}
+	return m, nil
+}
+
+// blockOf returns the record that keeps an evicted machine from enrolling again, or nil if none is needed.
+//
+// A CI job shares its subject with every other job of its repository, so its subject is not blocked. It is recognized
+// by its method's rules and its lifetime, or by a name that is generated from its key. Such a name never recurs, so it
+// needs no block either.
+func (all Methods) blockOf(name string, m *document.Machine, blockSubject bool) *document.Eviction {
+	e := &document.Eviction{Method: m.Method, Subject: m.Subject, Time: time.Now().UTC().Truncate(time.Second)}
+	switch method := all[m.Method]; {
+	case blockSubject:
+		e.Method = everyMethod
+	case name == generatedName(m.Method, m.Key):
+		return nil
+	case method != nil && method.rules.enrollsJobs && !m.Expires.IsZero():
+		e.Subject = ""
+	}
+	return e
+}
+
+// method is a parsed MethodConfig.
 type method struct {
 	name, group string
 	kind        string // its key in the config
 	lifetime    time.Duration
-	// sharesSubjects is set if a name template tells apart several machines of one subject. Evicting one of them then
-	// does not block the others.
-	sharesSubjects bool
-
-	oidc *proof.OIDC
-	x509 *proof.X509
-	aws  *proof.AWS
-	tpm  *proof.TPM
+	verifier    verifier
+	rules       rules // of the verifier
 }
 
-// checkFiles returns an error if a file that the method's config names cannot be used.
-func (m *method) checkFiles() error {
-	switch {
-	case m.x509 != nil:
-		return m.x509.CheckFiles()
-	case m.aws != nil:
-		return m.aws.CheckFiles()
-	case m.tpm != nil:
-		return m.tpm.CheckFiles()
-	case m.oidc != nil:
-		return m.oidc.CheckFiles()
-	}
-	return nil
-}
-
-// outlastsMachines reports whether an AWS method accepts an instance's document for longer than its machine stays
-// enrolled. A copy of the document could then enroll again after the machine has expired or was purged.
+// outlastsMachines reports whether a method accepts a reusable credential for longer than its machine stays enrolled. A
+// copy of the credential could then enroll again after the machine has expired or was purged.
 func (m *method) outlastsMachines(purgeAfter time.Duration) bool {
-	outlasts := func(d time.Duration) bool { return d > 0 && m.aws.MaxAge() > d }
-	return m.aws != nil && (outlasts(m.lifetime) || outlasts(purgeAfter))
+	outlasts := func(d time.Duration) bool { return d > 0 && m.rules.maxAge > d }
+	return m.rules.reusable && (outlasts(m.lifetime) || outlasts(purgeAfter))
 }
 
-// methodOf returns the method of a request, and what a proof must be bound to.
-func (r *Registry) methodOf(q *adminv1.EnrollRequest) (*method, proof.Binding, error) {
-	m := r.methods[q.GetMethod()]
-	if m == nil {
-		return nil, proof.Binding{}, deny(codes.Unauthenticated, csr.ReasonEnrollMethod,
-			"machines.methods has no %.80q", q.GetMethod())
+// candidate returns the machine that a verified credential may enroll. key is the machine's own.
+func (m *method) candidate(got proof.Result, key []byte) (*candidate, error) {
+	source := []byte(got.Subject) // of the name, if the method has no template for it
+	if m.rules.enrollsJobs {
+		source = key
 	}
-	if !m.takesProofOf(q) {
-		return nil, proof.Binding{}, deny(codes.Unauthenticated, csr.ReasonEnrollMethod,
-			"method %s takes another kind of credential", m.name)
-	}
-	bundleKey, err := r.bundleKey()
-	return m, proof.Binding{BundleKey: bundleKey, MachineKey: q.GetKey()}, err
-}
-
-// takesProofOf reports whether a request has a certificate proof exactly if the method is X.509, and a TPM proof
-// exactly if it is TPM. OIDC and AWS take neither.
-func (m *method) takesProofOf(q *adminv1.EnrollRequest) bool {
-	hasCertificate := q.GetCertificate() != nil
-	hasTPM := q.GetTpm() != nil
-	return hasCertificate == (m.x509 != nil) && hasTPM == (m.tpm != nil)
-}
-
-// challenge answers the first call of an enrollment by TPM.
-func (r *Registry) challenge(q *adminv1.EnrollRequest) (*adminv1.EnrollResponse, error) {
-	m, binding, err := r.methodOf(q)
-	if err != nil {
-		return nil, err
-	}
-	now := time.Now().Truncate(time.Second)
-	c, err := m.tpm.Challenge(endorsementOf(q.GetTpm()), binding, r.env.Sealer, now)
-	if err != nil {
-		return nil, err
-	}
-	return &adminv1.EnrollResponse{Challenge: &adminv1.TPMChallenge{
-		CredentialBlob: c.CredentialBlob, EncryptedSeed: c.EncryptedSeed, Time: timestamppb.New(now),
-	}}, nil
-}
-
-func endorsementOf(p *adminv1.TPMProof) proof.Endorsement {
-	return proof.Endorsement{Key: p.GetEndorsementKey(), Chain: p.GetChain()}
-}
-
-// byMethod verifies the credential of a configured method.
-func (r *Registry) byMethod(ctx context.Context, q *adminv1.EnrollRequest) (*candidate, error) {
-	m, binding, err := r.methodOf(q)
-	if err != nil {
-		return nil, err
-	}
-	got, err := m.verify(ctx, q, binding, r.env.Sealer)
-	if err != nil {
-		return nil, err
-	}
-	// Without a name template, the name is generated from the subject. For OIDC it is generated from the machine's key
-	// instead, because many machines may share a subject, such as the jobs of a repository.
-	holder := []byte(got.Subject)
-	if m.oidc != nil {
-		holder = q.GetKey()
-	}
-	name := cmp.Or(got.Name, generatedName(m.name, holder))
+	name := cmp.Or(got.Name, generatedName(m.name, source))
 	if err := checkName("name", name); err != nil {
 		return nil, deny(codes.Unauthenticated, proof.ReasonClaim, "%v", err)
 	}
@@ -125,7 +103,7 @@ func (r *Registry) byMethod(ctx context.Context, q *adminv1.EnrollRequest) (*can
 			Path: cmp.Or(got.Path, defaultPath(name)), Group: m.group, Method: m.name, Subject: got.Subject,
 		},
 	}
-	if m.aws != nil {
+	if m.rules.reusable {
 		m.allowOncePerInstance(c, got)
 	} else {
 		m.allowOncePerCredential(c, got)
@@ -143,7 +121,7 @@ func (m *method) allowOncePerCredential(c *candidate, got proof.Result) {
 	c.spend = func(tx *rows.Tx, _ time.Time) { rows.UsedTokens.Put(tx, got.Use, new(got.Expires.UTC())) }
 }
 
-// allowOncePerInstance prevents a replay with checkInstance, because an EC2 instance's document can be reused.
+// allowOncePerInstance prevents a replay with checkInstance, for a credential that can be reused.
 func (m *method) allowOncePerInstance(c *candidate, got proof.Result) {
 	c.check = func(v rows.Reader, now time.Time) (bool, *csr.Denial) {
 		retried, taken := c.checkInstance(v, now)
@@ -152,47 +130,27 @@ func (m *method) allowOncePerInstance(c *candidate, got proof.Result) {
 	c.spend = func(*rows.Tx, time.Time) {}
 }
 
-// checkInstance lets only the first enrollment of an EC2 instance succeed, across all methods. Every process on the
-// instance can read its document, so a second enrollment proves nothing. retried is set if the same key has already
-// enrolled.
-func (c *candidate) checkInstance(v rows.Reader, now time.Time) (retried bool, _ *csr.Denial) {
-	for _, have := range rows.Machines.Find(v, rows.OfInstance(c.machine.Subject)) {
-		switch m := have.Value; {
-		case m.Expired(now):
-		case have.Name == c.name && m.Method == c.machine.Method && bytes.Equal(m.Key, c.machine.Key):
-			retried = true
-		default:
-			return false, deny(codes.AlreadyExists, proof.ReasonInstanceEnrolled,
-				"this instance has been enrolled as machine %s since %s; %s", have.Name, text.Time(m.Enrolled),
-				replaceAdvice(have.Name, m))
+// checkEvictions refuses an evicted machine. It is recognized by its name, and also by its subject wherever it could
+// come back under another name.
+func (m *method) checkEvictions(v rows.Reader, name string, got proof.Result) *csr.Denial {
+	refuse := func(evicted string, e *document.Eviction) *csr.Denial {
+		return deny(codes.PermissionDenied, csr.ReasonMachineEvicted,
+			"machine %s was evicted at %s; an admin can run `chancery machine allow %[1]s`", evicted, text.Time(e.Time))
+	}
+	if e := rows.Evictions.Get(v, name); e != nil {
+		return refuse(name, e)
+	}
+	for _, e := range rows.Evictions.Find(v, rows.OfSubject(got.Subject)) {
+		// If this method's machines share subjects, its own evictions block only the name.
+		if !m.rules.sharesSubjects || e.Value.Method != m.name {
+			return refuse(e.Name, e.Value)
 		}
 	}
-	return retried, nil
+	return nil
 }
 
-// verify checks the request's credential with the method's verifier.
-func (m *method) verify(
-	ctx context.Context, q *adminv1.EnrollRequest, b proof.Binding, mac proof.MACKey,
-) (proof.Result, error) {
-	switch now := time.Now(); {
-	case m.oidc != nil:
-		return m.oidc.Verify(ctx, string(q.GetCredential()), now)
-	case m.x509 != nil:
-		p := q.GetCertificate()
-		return m.x509.Verify(
-			proof.Possession{Chain: p.GetChain(), Time: p.GetTime().AsTime(), Signature: p.GetSignature()}, b, now)
-	case m.aws != nil:
-		got, err := m.aws.Verify(q.GetCredential(), now)
-		got.Subject = rows.InstancePrefix + got.Subject
-		return got, err
-	default:
-		p := q.GetTpm()
-		return m.tpm.Verify(endorsementOf(p), b, mac, p.GetSecret(), p.GetTime().AsTime(), now)
-	}
-}
-
-// generatedName names a machine of a method without a name template: METHOD-HASH, with a hash of holder.
-func generatedName(method string, holder []byte) string {
-	sum := sha256.Sum256(holder)
+// generatedName names a machine of a method without a name template: METHOD-HASH, with a hash of source.
+func generatedName(method string, source []byte) string {
+	sum := sha256.Sum256(source)
 	return fmt.Sprintf("%s-%x", text.Clip(method, 64), sum[:8])
 }

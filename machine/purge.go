@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"strings"
 	"time"
 
@@ -42,87 +43,99 @@ const (
 	maxSilence = 3 * statusrecord.HeartbeatInterval
 )
 
+// purger removes stale machines while this replica is the leader. Only Registry.Run changes it.
+type purger struct {
+	state    storedState
+	contacts *contacts
+	replicas otherReplicas
+	log      *audit.Log
+	logger   *slog.Logger
+
+	after   time.Duration // machines.purgeAfter; 0: never
+	settled int           // the leader's healthy rounds in a row; see settleRounds
+}
+
 // round returns the interval of the background work: pruneEvery, or a quarter of a step if that is shorter.
-func (r *Registry) round() time.Duration {
-	if after := cmp.Or(r.document().Purge.After, r.purgeAfter); after > 0 {
+func (p *purger) round() time.Duration {
+	if after := cmp.Or(p.state.document().Purge.After, p.after); after > 0 {
 		return min(pruneEvery, after/(4*purgeSteps))
 	}
 	return pruneEvery
 }
 
 // purge is one round of the leader: it advances the watch and, once that is safe, removes stale machines.
-func (r *Registry) purge(ctx context.Context, now time.Time) error {
-	settled := r.settled
-	r.settled = 0 // any early return below starts the count again
-	if err := r.keepWatch(ctx, now); err != nil || r.purgeAfter == 0 {
+func (p *purger) purge(ctx context.Context, now time.Time) error {
+	settled := p.settled
+	p.settled = 0 // any early return below starts the count again
+	if err := p.keepWatch(ctx, now); err != nil || p.after == 0 {
 		return err
 	}
-	if err := r.checkReplicas(now); err != nil || backlogged(r.env.Rows) {
+	if err := p.checkReplicas(now); err != nil || backlogged(p.state.rows) {
 		return err
 	}
-	r.settled = settled + 1
-	if r.settled <= settleRounds {
+	p.settled = settled + 1
+	if p.settled <= settleRounds {
 		return nil
 	}
-	watch := r.document().Purge
-	cutoff := now.Add(-watch.After - watch.After/purgeSteps)      // a stored contact lags by up to a step
-	if watch.After != r.purgeAfter || watch.Since.After(cutoff) { // the watch has not yet lasted a whole period
+	watch := p.state.document().Purge
+	cutoff := now.Add(-watch.After - watch.After/purgeSteps) // a stored contact lags by up to a step
+	if watch.After != p.after || watch.Since.After(cutoff) { // the watch has not yet lasted a whole period
 		return nil
 	}
-	stale, _ := rows.Unseen(r.env.Rows, cutoff, pruneBatch)
+	stale, _ := rows.Unseen(p.state.rows, cutoff, pruneBatch)
 	if len(stale) == 0 {
 		return nil
 	}
-	if err := r.confirmReplicas(ctx); err != nil {
-		r.settled = 0
+	if err := p.confirmReplicas(ctx); err != nil {
+		p.settled = 0
 		return err
 	}
-	return r.remove(ctx, stale, watch, cutoff)
+	return p.remove(ctx, stale, watch, cutoff)
 }
 
 // confirmReplicas stores a new version of the document, and waits for every replica to read it. That detects a replica
 // that has only just lost the store, whose status record is still recent.
-func (r *Registry) confirmReplicas(ctx context.Context) error {
+func (p *purger) confirmReplicas(ctx context.Context) error {
 	var version uint64
-	if err := r.env.Replica.ChangeAsLeader(ctx, func(d *document.Document) error {
+	if err := p.state.replica.ChangeAsLeader(ctx, func(d *document.Document) error {
 		version = d.Version
 		return nil
 	}); err != nil {
 		return err
 	}
-	if behind := r.waitForReplicas(ctx, version); len(behind) > 0 {
+	if behind := p.replicas.await(ctx, version); len(behind) > 0 {
 		return fmt.Errorf("replica %s does not follow the store", strings.Join(behind, ", "))
 	}
 	return nil
 }
 
 // keepWatch advances the document's watch, starts it again, or removes it if purging is off.
-func (r *Registry) keepWatch(ctx context.Context, now time.Time) error {
+func (p *purger) keepWatch(ctx context.Context, now time.Time) error {
 	now = now.UTC().Truncate(time.Second) // compare by the wall clock, which can jump
-	old := r.document().Purge
-	step := r.purgeAfter / purgeSteps
+	old := p.state.document().Purge
+	step := p.after / purgeSteps
 	// The watch starts again, unless a case below says otherwise.
-	next := document.PurgeWatch{After: r.purgeAfter, Since: now, Until: now}
+	next := document.PurgeWatch{After: p.after, Since: now, Until: now}
 	why := ""
 	switch gap := now.Sub(old.Until); {
-	case r.purgeAfter == 0 && old.After == 0:
+	case p.after == 0 && old.After == 0:
 		return nil
-	case r.purgeAfter == 0:
+	case p.after == 0:
 		next = document.PurgeWatch{}
-	case old.After != r.purgeAfter:
+	case old.After != p.after:
 		why = "machines.purgeAfter is new, or the state was restored"
 	case gap.Abs() > step:
 		why = "the servers were down, or the clock has jumped"
 	case gap < step/2: // not yet due
 		return nil
-	case r.fleetIsSilent(now):
+	case p.fleetIsSilent(now):
 		if old.Since.Before(old.Until) { // log only the first restart in a row
 			why = "no machine has connected for half of machines.purgeAfter"
 		}
 	default:
 		next.Since = old.Since
 	}
-	err := r.env.Replica.ChangeAsLeader(ctx, func(d *document.Document) error {
+	err := p.state.replica.ChangeAsLeader(ctx, func(d *document.Document) error {
 		if d.Purge.After != old.After || !d.Purge.Until.Equal(old.Until) {
 			return replica.ErrUnchanged
 		}
@@ -130,25 +143,25 @@ func (r *Registry) keepWatch(ctx context.Context, now time.Time) error {
 		return nil
 	})
 	if err == nil && why != "" {
-		r.env.Logger.Info("counting the absence of machines from now", "reason", why)
+		p.logger.Info("counting the absence of machines from now", "reason", why)
 	}
 	return err
 }
 
 // fleetIsSilent reports whether there are several machines, and none has been seen for half of the purge period. It is
 // then more likely that they cannot reach the servers than that all are gone.
-func (r *Registry) fleetIsSilent(now time.Time) bool {
-	absent, seen := rows.Unseen(r.env.Rows, now.Add(-r.purgeAfter/2), 2)
+func (p *purger) fleetIsSilent(now time.Time) bool {
+	absent, seen := rows.Unseen(p.state.rows, now.Add(-p.after/2), 2)
 	return seen == 0 && len(absent) > 1
 }
 
 // checkReplicas returns an error if a replica may have contacts that it cannot store, or disagrees about the time.
-func (r *Registry) checkReplicas(now time.Time) error {
-	if _, outage := r.env.Replica.Fresh(); outage != nil {
+func (p *purger) checkReplicas(now time.Time) error {
+	if _, outage := p.state.replica.Fresh(); outage != nil {
 		return outage
 	}
 	recent := func(n statusrecord.Record) bool { return now.Sub(n.Seen).Abs() <= maxSilence }
-	if silent := r.replicasWithout(recent); len(silent) > 0 {
+	if silent := p.replicas.without(recent); len(silent) > 0 {
 		return fmt.Errorf("replica %s is silent, or its clock differs; if it is gone for good, run "+
 			"`chancery replica forget %[1]s`", silent[0])
 	}
@@ -157,12 +170,12 @@ func (r *Registry) checkReplicas(now time.Time) error {
 
 // remove deletes those of the named machines that have still not been seen since the cutoff, and audits that before and
 // after. It does not block them from enrolling again.
-func (r *Registry) remove(ctx context.Context, names []string, watch document.PurgeWatch, cutoff time.Time) error {
+func (p *purger) remove(ctx context.Context, names []string, watch document.PurgeWatch, cutoff time.Time) error {
 	var records []audit.Record
 	uids := map[string]string{}
 	for _, name := range names {
-		if m := rows.Machines.Get(r.env.Rows, name); m != nil && r.lastSeen(name, m).Before(cutoff) {
-			id, _ := r.id(m.Path)
+		if m := rows.Machines.Get(p.state.rows, name); m != nil && p.contacts.lastSeen(name, m).Before(cutoff) {
+			id, _ := p.state.id(m.Path)
 			uids[name] = m.UID
 			records = append(records, audit.Record{
 				Event: EventPurging, SPIFFEID: id.String(),
@@ -175,18 +188,18 @@ func (r *Registry) remove(ctx context.Context, names []string, watch document.Pu
 	if len(records) == 0 {
 		return nil
 	}
-	if err := r.env.Log.AppendAll(records); err != nil {
+	if err := p.log.AppendAll(records); err != nil {
 		return err
 	}
 	var purged []audit.Record
-	if err := r.env.Rows.Change(ctx, func(tx *rows.Tx) error {
+	if err := p.state.rows.Change(ctx, func(tx *rows.Tx) error {
 		if w := tx.Document().Purge; w.After != watch.After || !w.Since.Equal(watch.Since) {
 			return errors.New("another replica has started the count again")
 		}
 		purged = nil
 		for _, record := range records {
 			name := record.Requester.Node
-			if m := rows.Machines.Get(tx, name); m != nil && m.UID == uids[name] && r.lastSeen(name, m).Before(cutoff) {
+			if m := rows.Machines.Get(tx, name); m != nil && m.UID == uids[name] && p.contacts.lastSeen(name, m).Before(cutoff) {
 				rows.Machines.Delete(tx, name)
 				record.Event = EventPurged
 				purged = append(purged, record)
@@ -196,6 +209,6 @@ func (r *Registry) remove(ctx context.Context, names []string, watch document.Pu
 	}); err != nil || len(purged) == 0 {
 		return err
 	}
-	r.env.Logger.Info("purged stale machines", "count", len(purged), "unseen_since", text.Time(cutoff))
-	return r.env.Log.AppendAll(purged)
+	p.logger.Info("purged stale machines", "count", len(purged), "unseen_since", text.Time(cutoff))
+	return p.log.AppendAll(purged)
 }

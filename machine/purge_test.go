@@ -35,7 +35,7 @@ type fleet struct {
 func newFleet(t *testing.T, purgeAfter time.Duration, names ...string) fleet {
 	public, key, _ := ed25519.GenerateKey(nil)
 	f := fleet{newFixture(t), t, key}
-	f.purgeAfter = purgeAfter
+	f.purger.after = purgeAfter
 	f.change(func(d *document.Document) {
 		for _, name := range names {
 			put(&d.Machines, name, &document.Machine{
@@ -60,7 +60,7 @@ func (f fleet) run(d time.Duration, connected ...string) {
 	wg.Go(func() { f.Run(ctx) })
 	for ; ctx.Err() == nil; time.Sleep(time.Second) {
 		for _, name := range connected {
-			f.Seen(name, "1")
+			f.Authenticator.Seen(name, "1")
 		}
 	}
 	wg.Wait()
@@ -68,7 +68,7 @@ func (f fleet) run(d time.Duration, connected ...string) {
 
 func (f fleet) expect(names string) {
 	f.t.Helper()
-	if got := strings.Join(slices.Sorted(maps.Keys(f.document().Machines)), " "); got != names {
+	if got := strings.Join(slices.Sorted(maps.Keys(f.state.document().Machines)), " "); got != names {
 		f.t.Fatalf("enrolled: %q; want %q", got, names)
 	}
 }
@@ -83,12 +83,12 @@ func TestOnlyAbsentMachinesArePurged(t *testing.T) {
 		f.run(period/2, "up")
 		f.expect("up")
 		log := pkitest.Must(os.ReadFile(f.auditFile))
-		if len(f.document().Evictions) > 0 || bytes.Count(log, []byte(`"event":"purging"`)) != 2 ||
+		if len(f.state.document().Evictions) > 0 || bytes.Count(log, []byte(`"event":"purging"`)) != 2 ||
 			bytes.Count(log, []byte(`"event":"purged"`)) != 2 || !bytes.Contains(log, []byte(`"node":"gone"`)) {
-			t.Errorf("blocked %v, and audited:\n%s", f.document().Evictions, log)
+			t.Errorf("blocked %v, and audited:\n%s", f.state.document().Evictions, log)
 		}
-		f.purgeAfter = 0
-		if f.run(period / 4); f.document().Purge.After != 0 {
+		f.purger.after = 0
+		if f.run(period / 4); f.state.document().Purge.After != 0 {
 			t.Error("the watch outlives the setting")
 		}
 	})
@@ -109,7 +109,7 @@ func TestInterruptionsPurgeNothing(t *testing.T) {
 		"clock jumps back":    shift(100 * period),
 		"unreachable servers": func(f fleet) { f.run(2 * period) },
 		"restore": func(f fleet) {
-			restored := pkitest.Must(f.document().ReissueBy(0, document.Import{Actor: "admin"}))
+			restored := pkitest.Must(f.state.document().ReissueBy(0, document.Import{Actor: "admin"}))
 			for name, m := range restored.Machines {
 				if !m.LastSeen.IsZero() || restored.Purge.After != 0 {
 					f.t.Errorf("the restored document keeps the last-seen time of %s, or the watch %+v", name, restored.Purge)
@@ -154,7 +154,7 @@ func TestNoPurgeWithoutEveryReplicaOrTheAuditLog(t *testing.T) {
 		})
 		other.Own(func(n *statusrecord.Record) { n.Acknowledged = 1 })
 		if err := errors.Join(other.Read(t.Context()), other.Write(t.Context()), f.env.StatusRecords.Read(t.Context()),
-			f.checkReplicas(time.Now())); err != nil {
+			f.purger.checkReplicas(time.Now())); err != nil {
 			t.Fatal(err)
 		}
 		f.change(func(d *document.Document) { d.Purge.Since = d.Purge.Since.Add(-period) })
@@ -175,10 +175,10 @@ func TestAReturningMachineIsStoredAtOnce(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		go f.Run(ctx)
-		pkitest.Must(f.Authenticate(ctx, pkitest.Must(
+		pkitest.Must(f.Authenticator.Authenticate(ctx, pkitest.Must(
 			join.SignToken(f.key, join.Claims{Name: "vm", UID: "1"}, time.Now()))))
-		if synctest.Wait(); time.Since(f.document().Machines["vm"].LastSeen) > time.Second {
-			t.Errorf("stored %+v", f.document().Machines["vm"])
+		if synctest.Wait(); time.Since(f.state.document().Machines["vm"].LastSeen) > time.Second {
+			t.Errorf("stored %+v", f.state.document().Machines["vm"])
 		}
 	})
 }
@@ -187,13 +187,13 @@ func TestLastSeenIsStoredCoarselyAndPurgesNothingByDefault(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFleet(t, 0, "off", "up")
 		f.run(pruneEvery+time.Second, "up")
-		stored := f.document().Machines["up"].LastSeen
+		stored := f.state.document().Machines["up"].LastSeen
 		f.run(2*pruneEvery, "up")
 		f.expect("off up")
-		if d := f.document(); stored.IsZero() || !d.Machines["up"].LastSeen.Equal(stored) || d.Purge.After != 0 {
+		if d := f.state.document(); stored.IsZero() || !d.Machines["up"].LastSeen.Equal(stored) || d.Purge.After != 0 {
 			t.Errorf("stored %s and then %+v, with %+v", stored, d.Machines["up"], d.Purge)
 		}
-		s := Service{Registry: f.Registry}
+		s := f.Admin
 		list := pkitest.Must(s.ListMachines(t.Context(), new(adminv1.ListMachinesRequest)))
 		off := list.Machines[0]
 		up := list.Machines[1]
@@ -207,10 +207,11 @@ func TestLastSeenSurvivesARestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFleet(t, 0, "vm")
 		f.env.ContactsFile = t.TempDir() + "/contacts"
+		f.contacts.file = f.env.ContactsFile
 		f.run(10*time.Second, "vm")
 		env := f.env
 		env.Metrics = prometheus.NewRegistry()
-		if at := pkitest.Must(Open(nil, env)).lastSeen("vm", f.document().Machines["vm"]); time.Since(at) > 3*time.Second {
+		if at := pkitest.Must(Open(nil, env)).contacts.lastSeen("vm", f.state.document().Machines["vm"]); time.Since(at) > 3*time.Second {
 			t.Errorf("last seen %s", at)
 		}
 	})

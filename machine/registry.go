@@ -2,7 +2,6 @@ package machine
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"time"
@@ -14,7 +13,6 @@ import (
 	"github.com/chancery-project/chancery/admin/access"
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
-	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/ca/revocation"
 	"github.com/chancery-project/chancery/ca/rows"
@@ -23,7 +21,6 @@ import (
 	"github.com/chancery-project/chancery/internal/task"
 	"github.com/chancery-project/chancery/machine/join"
 	"github.com/chancery-project/chancery/machine/proof"
-	"github.com/chancery-project/chancery/trust"
 )
 
 const (
@@ -58,19 +55,19 @@ type Env struct {
 	ContactsFile string // keeps the contacts across a restart; optional
 }
 
-// Registry manages the machines. It is safe for concurrent use.
+// Registry joins the parts that manage machines, and runs their background work. It is safe for concurrent use.
 type Registry struct {
-	env      Env
-	servers  []string // the config's Servers
-	methods  map[string]*method
-	writes   *rate.Limiter // of enrollments
-	reload   reloader
-	verified tokenCache
-	contacts contacts
-	unknown  unknown
+	Enroller      *Enroller
+	Authenticator *Authenticator
+	Admin         *Service
+	Methods       Methods
+	Dropped       *Dropped
 
-	purgeAfter time.Duration // 0: never
-	settled    int           // the leader's healthy rounds in a row; see settleRounds; only Run uses it
+	state    storedState
+	contacts *contacts
+	purger   *purger
+	profile  *ca.Profile
+	logger   *slog.Logger
 }
 
 // Open returns a registry and registers its metrics. c may be nil.
@@ -92,14 +89,8 @@ func Open(c *Config, env Env) (*Registry, error) {
 				"is purged; set aws.maxAge below lifetime and machines.purgeAfter", "method", name)
 		}
 	}
-	r := &Registry{
-		env: env, methods: methods, servers: c.Servers, purgeAfter: purgeAfter,
-		contacts: contacts{overdue: make(chan struct{}, 1), last: map[enrollment]time.Time{}},
-		unknown:  unknown{last: map[string]time.Time{}},
-		writes:   rate.NewLimiter(writeRate, writeBurst), reload: reloader{load: env.Replica.Refresh},
-	}
-	r.contacts.load(env.ContactsFile)
-	for name, err := range r.BrokenMethods() {
+	r := assemble(env, methods, c.Servers, purgeAfter)
+	for name, err := range methods.Broken() {
 		env.Logger.Error("a method's file is invalid, so it enrolls no machine", "method", name, "reason", err.Error())
 	}
 	env.Metrics.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
@@ -108,117 +99,60 @@ func Open(c *Config, env Env) (*Registry, error) {
 	return r, nil
 }
 
-// BrokenMethods reads the files of all methods, and returns the errors by the method's name. r may be nil.
-func (r *Registry) BrokenMethods() map[string]error {
-	if r == nil {
-		return nil
+// assemble creates the parts of a registry from a validated config.
+func assemble(env Env, methods Methods, servers []string, purgeAfter time.Duration) *Registry {
+	state := storedState{env.Replica, env.Rows}
+	seen := openContacts(state, env.ContactsFile)
+	reload := &reloader{load: env.Replica.Refresh, fresh: env.Replica.Fresh}
+	replicas := otherReplicas{state, env.StatusRecords}
+	dropped := &Dropped{state: state, last: map[string]time.Time{}}
+	return &Registry{
+		Enroller: &Enroller{
+			state: state, reload: reload, contacts: seen, methods: methods, writes: rate.NewLimiter(writeRate, writeBurst),
+			profile: env.Profile, sealer: env.Sealer, revocations: env.Revocations, log: env.Log, logger: env.Logger,
+		},
+		Authenticator: &Authenticator{state: state, reload: reload, contacts: seen, dropped: dropped},
+		Admin: &Service{
+			state: state, contacts: seen, replicas: replicas, methods: methods, profile: env.Profile, servers: servers,
+			address: env.Address, log: env.Log, actorOf: env.ActorOf, recordRead: env.RecordRead,
+		},
+		Methods: methods, Dropped: dropped, state: state, contacts: seen, profile: env.Profile, logger: env.Logger,
+		purger: &purger{
+			state: state, contacts: seen, replicas: replicas, log: env.Log, logger: env.Logger, after: purgeAfter,
+		},
 	}
-	broken := map[string]error{}
-	for name, m := range r.methods {
-		if err := m.checkFiles(); err != nil {
-			broken[name] = fmt.Errorf("%s: %w", m.kind, err)
-		}
-	}
-	return broken
-}
-
-func (r *Registry) document() *document.Document { return r.env.Rows.Document() }
-
-// id returns the ID with a path in the current trust domain.
-func (r *Registry) id(path string) (trust.ID, error) {
-	return trust.ParseID(r.document().CurrentDomain(r.env.Replica.Domain()).URI() + path)
-}
-
-// bundleKey returns the public key that machines pin.
-func (r *Registry) bundleKey() ([]byte, error) {
-	if s := r.document().Of(r.env.Replica.Domain()); s != nil && s.BundleKey != nil {
-		return s.BundleKey.Public, nil
-	}
-	return nil, errors.New("the CA has no bundle key yet; check `chancery status` and try again")
 }
 
 // Run stores the contacts of machines until ctx is canceled. While this replica is the leader, it also purges stale
 // machines, and removes expired machines and tokens, which are refused from the moment that they expire.
 func (r *Registry) Run(ctx context.Context) error {
 	failure := func(message string) *task.Failure {
-		return &task.Failure{Logger: r.env.Logger, Message: message, EachReason: true, Report: true}
+		return &task.Failure{Logger: r.logger, Message: message, EachReason: true, Report: true}
 	}
 	storing := failure("cannot store when machines were last seen")
 	pruning := failure("cannot remove expired machines and join tokens")
 	purging := failure("not purging stale machines")
-	defer r.saveContacts(0)
-	nextRound := time.Now().Add(r.round())
-	loop := task.Loop{Every: r.round(), Delayed: true, Wake: r.contacts.overdue}
+	defer r.contacts.save(0)
+	nextRound := time.Now().Add(r.purger.round())
+	loop := task.Loop{Every: r.purger.round(), Delayed: true, Wake: r.contacts.overdue}
 	return loop.RunTimed(ctx, func(ctx context.Context) (time.Duration, error) {
 		if time.Now().Before(nextRound) { // woken early by a returning machine
 			if storing.Err() == nil { // a failure waits for the next round
-				storing.Record(ctx, r.storeContacts(ctx))
+				storing.Record(ctx, r.contacts.store(ctx))
 			}
 			return time.Until(nextRound), nil
 		}
-		r.saveContacts(r.resolution() / 60)
-		storing.Record(ctx, r.storeContacts(ctx))
-		if r.env.Replica.IsLeader() {
-			pruning.Record(ctx, r.prune(ctx, r.env.Replica.Clock().Earliest(time.Now())))
-			purging.Record(ctx, r.purge(ctx, time.Now()))
+		r.contacts.save(r.contacts.resolution() / 60)
+		storing.Record(ctx, r.contacts.store(ctx))
+		if r.state.replica.IsLeader() {
+			pruning.Record(ctx, r.state.prune(ctx, r.state.replica.Clock().Earliest(time.Now())))
+			purging.Record(ctx, r.purger.purge(ctx, time.Now()))
 		} else {
-			r.settled = 0
+			r.purger.settled = 0
 		}
-		nextRound = time.Now().Add(r.round())
+		nextRound = time.Now().Add(r.purger.round())
 		return time.Until(nextRound), nil
 	})
-}
-
-// backlogged reports whether background changes should wait for the rows to be written.
-func backlogged(t *rows.Table) bool {
-	used, limit := t.Backlog()
-	return used > limit/2
-}
-
-// prune removes what has expired.
-func (r *Registry) prune(ctx context.Context, now time.Time) error {
-	return errors.Join(
-		pruneKind(ctx, r.env.Rows, rows.Machines, now), pruneKind(ctx, r.env.Rows, rows.JoinTokens, now),
-		pruneKind(ctx, r.env.Rows, rows.UsedTokens, now.Add(-keepUsed)))
-}
-
-// pruneKind removes the entries that had expired at a time. It stops while the backlog of the rows is high.
-func pruneKind[T any](ctx context.Context, t *rows.Table, kind rows.Kind[T], at time.Time) error {
-	for len(kind.Expired(t, at, 1)) > 0 {
-		if backlogged(t) {
-			return nil
-		}
-		if err := t.Change(ctx, func(tx *rows.Tx) error {
-			for _, name := range kind.Expired(tx, at, pruneBatch) {
-				kind.Delete(tx, name)
-			}
-			return nil
-		}); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// add stores a change that adds entries, unless they would then take more than share percent of their limit.
-func (r *Registry) add(ctx context.Context, share int, f func(tx *rows.Tx, now time.Time) error) error {
-	err := r.env.Rows.Change(ctx, func(tx *rows.Tx) error {
-		tx.Share = share
-		return f(tx, time.Now().UTC())
-	})
-	if errors.Is(err, rows.ErrFull) {
-		return deny(codes.FailedPrecondition, csr.ReasonMachineLimit,
-			"%v; machines.purgeAfter or a method's lifetime removes machines automatically", err)
-	}
-	return err
-}
-
-// live returns the machine that is enrolled under a name, or nil.
-func live(v rows.Reader, name string, now time.Time) *document.Machine {
-	if m := rows.Machines.Get(v, name); m != nil && !m.Expired(now) {
-		return m
-	}
-	return nil
 }
 
 // checkName checks the name of a machine, group or method.

@@ -38,6 +38,7 @@ import (
 // fixture is a registry whose replica does not watch its store.
 type fixture struct {
 	*Registry
+	env       Env
 	store     store.Store
 	sealer    *keys.Sealer
 	auditFile string
@@ -73,7 +74,7 @@ func newFixture(t *testing.T) fixture {
 		t.Fatal(err)
 	}
 	own := pkitest.Must(replica.Open(t.Context(), replica.Config{Name: "server", Domain: td, Store: st, Sealer: sealer}))
-	return fixture{pkitest.Must(Open(nil, Env{
+	env := Env{
 		Replica: own, Rows: pkitest.Must(rows.Open(t.Context(), rows.Config{
 			Replica: own, Store: smallStore{st},
 		})),
@@ -81,7 +82,8 @@ func newFixture(t *testing.T) fixture {
 		Profile:       pkitest.Must(ca.NewProfile("test", ca.ProfileConfig{})),
 		RecordRead:    func(string, string) {}, Address: func() string { return "ca.example.org:8443" }, Log: log, Logger: logger,
 		ActorOf: func(context.Context) (string, error) { return "admin", nil }, Metrics: prometheus.NewRegistry(),
-	})), st, sealer, filepath.Join(dir, "audit.jsonl")}
+	}
+	return fixture{pkitest.Must(Open(nil, env)), env, st, sealer, filepath.Join(dir, "audit.jsonl")}
 }
 
 // elsewhere stores a change as another replica would.
@@ -103,7 +105,7 @@ func TestReplicaThatIsBehindNeverReportsAnEviction(t *testing.T) {
 		put(&d.Machines, "vm", &document.Machine{UID: "1", Key: public, Path: "/vm"})
 	})
 	authenticate := func(name string, version uint64, signed time.Duration) error {
-		_, err := f.Authenticate(t.Context(), pkitest.Must(
+		_, err := f.Authenticator.Authenticate(t.Context(), pkitest.Must(
 			join.SignToken(key, join.Claims{Name: name, UID: "1", Version: version}, time.Now().Add(signed))))
 		return err
 	}
@@ -124,7 +126,7 @@ func TestAFullStoreRefusesTokensUntilAMachineIsEvicted(t *testing.T) {
 			put(&d.Machines, fmt.Sprint("vm", i), &document.Machine{Path: "/" + strings.Repeat("x", 2000)})
 		}
 	})
-	s := Service{Registry: f.Registry}
+	s := f.Admin
 	create := func() error {
 		_, err := s.CreateJoinToken(t.Context(), &adminv1.CreateJoinTokenRequest{Ttl: durationpb.New(time.Hour)})
 		return err
@@ -152,7 +154,7 @@ func TestListsHavePages(t *testing.T) {
 	for size, want := range map[uint32]string{0: "a b c xa xb xc |", 2: "a b | c | xa xb | xc |", 3: "a b c | xa xb xc |"} {
 		var got []string
 		for q := (&adminv1.ListMachinesRequest{PageSize: size}); len(got) == 0 || q.PageToken != ""; {
-			page := pkitest.Must(Service{Registry: f.Registry}.ListMachines(t.Context(), q))
+			page := pkitest.Must(f.Admin.ListMachines(t.Context(), q))
 			for _, m := range page.Machines {
 				got = append(got, m.Name)
 			}
@@ -170,9 +172,9 @@ func TestListsHavePages(t *testing.T) {
 
 func TestJoinTokensFollowTheProfile(t *testing.T) {
 	f := newFixture(t)
-	f.env.Profile = pkitest.Must(ca.NewProfile("test", ca.ProfileConfig{IDPaths: []string{"/vm/*"}}))
+	f.Admin.profile = pkitest.Must(ca.NewProfile("test", ca.ProfileConfig{IDPaths: []string{"/vm/*"}}))
 	for id, allowed := range map[string]bool{"": false, "/other/db": false, "/vm/db": true} {
-		_, _, _, err := f.newToken(&adminv1.CreateJoinTokenRequest{Ttl: durationpb.New(time.Hour), Id: id})
+		_, _, _, err := f.Admin.newToken(&adminv1.CreateJoinTokenRequest{Ttl: durationpb.New(time.Hour), Id: id})
 		if allowed != (err == nil) || (!allowed && !strings.Contains(err.Error(), "profile.idPaths")) {
 			t.Errorf("--id %q: %v", id, err)
 		}
@@ -194,7 +196,7 @@ func TestLeaderPrunesWhatHasExpired(t *testing.T) {
 		wg.Go(func() { f.env.Replica.Run(ctx) })
 		f.Run(ctx)
 		wg.Wait()
-		d := f.document()
+		d := f.state.document()
 		if len(d.Machines)+len(d.JoinTokens)+len(d.UsedTokens) != 3 || d.Machines["vm"] == nil ||
 			d.JoinTokens["new"] == nil || d.UsedTokens["recent"].IsZero() {
 			t.Errorf("left %v, %v and %v", d.Machines, d.JoinTokens, d.UsedTokens)
@@ -256,7 +258,7 @@ func TestInvalidConfig(t *testing.T) {
 		}
 		if err == nil { // an invalid file stops only its method
 			env := Env{Logger: slog.New(slog.DiscardHandler), Metrics: prometheus.NewRegistry(), Replica: own}
-			err = pkitest.Must(Open(&c, env)).BrokenMethods()["a"]
+			err = pkitest.Must(Open(&c, env)).Methods.Broken()["a"]
 		}
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got %v; want %s", text, err, want)

@@ -18,26 +18,11 @@ const (
 	reloadTimeout = 2 * time.Second
 )
 
-// catchUp reloads the store, and returns nil once this replica has everything that was stored before the call. Without
-// that, the replica cannot be sure that a machine or token does not exist, so the error makes the client try another
-// replica.
-func (r *Registry) catchUp(ctx context.Context) error {
-	start := time.Now()
-	r.reload.wait(ctx)
-	confirmed, outage := r.env.Replica.Fresh()
-	switch {
-	case !confirmed.Before(start):
-		return nil
-	case ctx.Err() != nil:
-		return deny(status.FromContextError(ctx.Err()).Code(), csr.ReasonBusy, "canceled before the store was read")
-	}
-	return notReady(cmp.Or(outage, errors.New("the store did not answer in time")))
-}
-
 // reloader reads the store for clients whose machine or join token another replica may just have stored. Any
 // unauthenticated client can claim that, so the clients share loads, and loads are at least reloadPause apart.
 type reloader struct {
-	load func(context.Context)
+	load  func(context.Context)
+	fresh func() (confirmed time.Time, outage error) // when the store last confirmed this replica's copy
 
 	mu   sync.Mutex    // guards all below
 	next chan struct{} // closed when the load that has not started yet is done; nil if there is none
@@ -67,4 +52,20 @@ func (r *reloader) run() {
 	ctx, cancel := context.WithTimeout(context.Background(), reloadTimeout)
 	defer cancel()
 	r.load(ctx)
+}
+
+// catchUp reloads the store, and returns nil once this replica has everything that was stored before the call. Without
+// that, the replica cannot be sure that a machine or token does not exist, so the error makes the client try another
+// replica.
+func (r *reloader) catchUp(ctx context.Context) error {
+	start := time.Now()
+	r.wait(ctx)
+	confirmed, outage := r.fresh()
+	switch {
+	case !confirmed.Before(start):
+		return nil
+	case ctx.Err() != nil:
+		return deny(status.FromContextError(ctx.Err()).Code(), csr.ReasonBusy, "canceled before the store was read")
+	}
+	return notReady(cmp.Or(outage, errors.New("the store did not answer in time")))
 }

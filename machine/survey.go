@@ -2,7 +2,6 @@ package machine
 
 import (
 	"context"
-	"maps"
 	"time"
 
 	"google.golang.org/protobuf/types/known/durationpb"
@@ -15,27 +14,17 @@ import (
 // maxGrace is enough for a reboot, and for an agent's longest pause between attempts to connect.
 const maxGrace = 2 * time.Minute
 
-// recovered returns the time of the last recovery from a theft, or zero.
-func (r *Registry) recovered() time.Time {
-	if s := r.document().Of(r.env.Replica.Domain()); s != nil && s.Recovered != nil {
-		return s.Recovered.Time
-	}
-	return time.Time{}
-}
-
 // Survey counts the enrolled machines, and lists those that are not connected to this replica. It returns nil if no
 // machine is enrolled.
 func (r *Registry) Survey(ctx context.Context, connected func(name string) bool) *adminv1.MachineSurvey {
-	r.contacts.mu.Lock()
-	contacts := maps.Clone(r.contacts.last)
-	r.contacts.mu.Unlock()
+	contacts := r.contacts.all()
 	// An SVID has at least a third of its lifetime left when its agent disappears.
-	grace := min(r.env.Profile.DefaultTTL()/6, maxGrace)
-	out := &adminv1.MachineSurvey{Grace: durationpb.New(grace), Purged: r.purgeAfter > 0}
-	out.Lag = durationpb.New(r.resolution() + 2*r.round())
+	grace := min(r.profile.DefaultTTL()/6, maxGrace)
+	out := &adminv1.MachineSurvey{Grace: durationpb.New(grace), Purged: r.purger.after > 0}
+	out.Lag = durationpb.New(r.contacts.resolution() + 2*r.purger.round())
 	now := time.Now()
-	recovered := r.recovered()
-	rows.EachMachine(r.env.Rows.For(ctx), now, func(name, uid string, seen time.Time, expires bool) {
+	recovered := r.state.recovered()
+	rows.EachMachine(r.state.rows.For(ctx), now, func(name, uid string, seen time.Time, expires bool) {
 		out.Enrolled++
 		if connected(name) {
 			return
@@ -59,6 +48,6 @@ func (r *Registry) Survey(ctx context.Context, connected func(name string) bool)
 // Expected reports whether a machine should always be connected: it is enrolled, has no lifetime, and is not subject to
 // purging.
 func (r *Registry) Expected(name, uid string) bool {
-	m := live(r.env.Rows, name, time.Now())
-	return m != nil && m.UID == uid && m.Expires.IsZero() && r.purgeAfter == 0
+	m := live(r.state.rows, name, time.Now())
+	return m != nil && m.UID == uid && m.Expires.IsZero() && r.purger.after == 0
 }

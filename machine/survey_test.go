@@ -42,7 +42,7 @@ func TestSurveyCountsFromTheState(t *testing.T) {
 			}
 		})
 		time.Sleep(time.Minute)
-		f.Seen("vm", "1")
+		f.Authenticator.Seen("vm", "1")
 		time.Sleep(time.Second)
 		expect("3 [job 61 true false vm 1 false false]")
 
@@ -51,11 +51,11 @@ func TestSurveyCountsFromTheState(t *testing.T) {
 		})
 		expect("3 [job 61 true true vm 1 false true]")
 		time.Sleep(time.Second)
-		f.Seen("vm", "1")
+		f.Authenticator.Seen("vm", "1")
 		expect("3 [job 62 true true vm 0 false false]")
 
 		// The return is stored long before an ordinary contact, so a restarted or another replica knows of it.
-		if err := f.storeContacts(t.Context()); err != nil {
+		if err := f.contacts.store(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 		clear(f.contacts.last)

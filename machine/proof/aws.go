@@ -53,11 +53,8 @@ type AWSConfig struct {
 	Name string `json:"name,omitempty"`
 }
 
-// Paths returns the fields that name files. c may be nil.
+// Paths returns the fields that name files.
 func (c *AWSConfig) Paths() []*string {
-	if c == nil {
-		return nil
-	}
 	return []*string{&c.Certificates}
 }
 

@@ -50,11 +50,8 @@ type OIDCConfig struct {
 	KeysFile string `json:"keysFile,omitempty"`
 }
 
-// Paths returns the fields that name files. c may be nil.
+// Paths returns the fields that name files.
 func (c *OIDCConfig) Paths() []*string {
-	if c == nil {
-		return nil
-	}
 	return []*string{&c.Roots, &c.KeysFile}
 }
 

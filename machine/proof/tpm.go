@@ -40,11 +40,8 @@ type TPMConfig struct {
 	Name string `json:"name,omitempty"`
 }
 
-// Paths returns the fields that name files. c may be nil.
+// Paths returns the fields that name files.
 func (c *TPMConfig) Paths() []*string {
-	if c == nil {
-		return nil
-	}
 	return []*string{&c.KeysFile, &c.Roots}
 }
 

@@ -45,11 +45,8 @@ type X509Config struct {
 	Name string `json:"name,omitempty"`
 }
 
-// Paths returns the fields that name files. c may be nil.
+// Paths returns the fields that name files.
 func (c *X509Config) Paths() []*string {
-	if c == nil {
-		return nil
-	}
 	return []*string{&c.Roots, &c.CRLs}
 }
 

@@ -23,16 +23,18 @@ const (
 	reportUnknownBy = 30 * 24 * time.Hour // after the restore
 )
 
-// unknown holds the names of the refused machines that a restore may have dropped.
-type unknown struct {
+// Dropped holds the names of the refused machines that a restore may have dropped. It is safe for concurrent use.
+type Dropped struct {
+	state storedState
+
 	mu       sync.Mutex
 	last     map[string]time.Time // their last calls
 	overflow time.Time            // the last call for which there was no room
 }
 
-// recordUnknown records the refusal of an enrollment, if the last restore can explain it.
-func (r *Registry) recordUnknown(c join.Claims) {
-	d := r.document()
+// record records the refusal of an enrollment, if the last restore can explain it.
+func (u *Dropped) record(c join.Claims) {
+	d := u.state.document()
 	now := time.Now()
 	if d.Imported == nil || now.Sub(d.Imported.Time) > reportUnknownBy || !join.ValidName(c.Name) {
 		return
@@ -40,13 +42,12 @@ func (r *Registry) recordUnknown(c join.Claims) {
 	// Skip an enrollment that the present or the restored state has seen, or that was evicted. It was removed on
 	// purpose.
 	seenBy := func(version uint64) bool { return document.SameEpoch(c.Version, version) && c.Version <= version }
-	if seenBy(d.Version) || seenBy(d.Imported.Version) || rows.UsedTokens.Get(r.env.Rows, rows.EvictedID(c.UID)) != nil {
+	if seenBy(d.Version) || seenBy(d.Imported.Version) || rows.UsedTokens.Get(u.state.rows, rows.EvictedID(c.UID)) != nil {
 		return
 	}
-	u := &r.unknown
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	r.forgetUnknown(now)
+	u.forgetSilent(now)
 	if _, listed := u.last[c.Name]; listed || len(u.last) < maxUnknown {
 		u.last[c.Name] = now
 	} else {
@@ -54,24 +55,23 @@ func (r *Registry) recordUnknown(c join.Claims) {
 	}
 }
 
-// forgetUnknown removes the machines that have stopped calling. The caller holds the lock.
-func (r *Registry) forgetUnknown(now time.Time) {
-	maps.DeleteFunc(r.unknown.last, func(_ string, last time.Time) bool { return now.Sub(last) > keepUnknown })
+// forgetSilent removes the machines that have stopped calling. The caller holds the lock.
+func (u *Dropped) forgetSilent(now time.Time) {
+	maps.DeleteFunc(u.last, func(_ string, last time.Time) bool { return now.Sub(last) > keepUnknown })
 }
 
-// Unknown describes the machines that this replica refuses since a restore, or returns "" if there are none.
-func (r *Registry) Unknown() string {
-	by := r.document().Imported
+// Describe lists the machines that this replica refuses since a restore, or returns "" if there are none.
+func (u *Dropped) Describe() string {
+	by := u.state.document().Imported
 	now := time.Now()
-	u := &r.unknown
 	if by == nil {
 		return ""
 	}
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	r.forgetUnknown(now)
+	u.forgetSilent(now)
 	maps.DeleteFunc(u.last, func(name string, _ time.Time) bool { // it has enrolled again
-		m := live(r.env.Rows, name, now)
+		m := live(u.state.rows, name, now)
 		return m != nil && !m.Enrolled.Before(by.Time)
 	})
 	if len(u.last) == 0 {

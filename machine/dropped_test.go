@@ -20,13 +20,13 @@ func TestUnknownMachinesAreReportedWithinBounds(t *testing.T) {
 		_, key, _ := ed25519.GenerateKey(nil)
 		call := func(name string, version uint64) {
 			token := pkitest.Must(join.SignToken(key, join.Claims{Name: name, UID: "1", Version: version}, time.Now()))
-			if _, err := f.Authenticate(t.Context(), token); err == nil {
+			if _, err := f.Authenticator.Authenticate(t.Context(), token); err == nil {
 				t.Fatalf("%s is accepted", name)
 			}
 		}
 		expect := func(when, want string) {
 			t.Helper()
-			if _, got, _ := strings.Cut(f.Unknown(), "them: "); got != want {
+			if _, got, _ := strings.Cut(f.Dropped.Describe(), "them: "); got != want {
 				t.Fatalf("%s: %q, want %q", when, got, want)
 			}
 		}

@@ -5,10 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/chancery-project/chancery/bundle/distribute"
-	"github.com/chancery-project/chancery/ca/advice"
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/health"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust/pki"
 )
@@ -53,7 +50,7 @@ func (p *peer) closed(l *link, now time.Time) {
 	}
 }
 
-// submit makes the latest request on l the one that Run stores for the cluster. If there is a twin, it marks the
+// submit makes the latest request on l the one that the Recorder stores for the cluster. If there is a twin, it marks the
 // request and adds the twin's CRLs.
 func (p *peer) submit(l *link, now time.Time) {
 	r := l.received
@@ -100,28 +97,6 @@ func checkKeepsEntries(
 	}
 	return fmt.Sprintf("the CRL of issuer %s was discarded, because it lacks %s of the previous one. A restored "+
 		"cluster adds them by itself", c.Issuer, text.Count(lifted, "revoked certificate"))
-}
-
-// copyProblems returns a finding for each cluster of which this replica sees two CAs. Forgetting the cluster
-// closes their streams, but both can still issue, so the finding stays.
-func (s *Service) copyProblems(now time.Time) (out []health.Finding) {
-	state := s.env.Authority.Document().Of(s.env.Domain)
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for i := range state.Downstream {
-		x := &state.Downstream[i]
-		p := s.peers[key{x.Cluster, x.Account}]
-		problem := "has two CAs with the same keys"
-		if !x.Forgotten.IsZero() && x.Refused == twinsText && now.Before(distribute.AcceptedUntil(state, x)) {
-			problem = "had two CAs with the same keys when it was forgotten, and their issuer is still valid"
-		} else if p == nil || (p.twins(now) == nil && !p.outranked(x, now)) {
-			continue
-		}
-		f := health.Found("downstream.duplicate", health.Warning, "cluster "+state.DownstreamName(x), "%s", problem)
-		f.Remedy = advice.StopCopy + " " + advice.CA{Setup: s.env.Advice, State: state}.ShutOut(x).String()
-		out = append(out, f)
-	}
-	return out
 }
 
 // outranked reports whether the cluster's only stream sends CRLs with lower numbers than the stored ones, although it

@@ -37,19 +37,19 @@ func obsolete(x *document.DownstreamServer, now time.Time) bool {
 }
 
 // expire removes the obsolete records, if this replica is the leader.
-func (s *Service) expire(ctx context.Context) {
-	a := s.env.Authority
+func (s *Recorder) expire(ctx context.Context) {
+	a := s.authority
 	doc := a.Document()
 	now := a.Clock().Earliest(time.Now())
-	for _, old := range doc.Of(s.env.Domain).Downstream {
+	for _, old := range doc.Of(s.domain).Downstream {
 		if !obsolete(&old, now) || !a.IsLeader() {
 			continue
 		}
 		event := "removing the record of cluster " + old.Cluster + ", which has no valid issuer and cannot get one"
-		err := s.env.Log.Append(audit.Record{Event: audit.Admin, Actor: audit.ServerActor(a.ReplicaName()), Detail: event})
+		err := s.log.Append(audit.Record{Event: audit.Admin, Actor: audit.ServerActor(a.ReplicaName()), Detail: event})
 		if err == nil {
 			err = a.ChangeAsLeader(ctx, func(next *document.Document) error {
-				state := next.State(s.env.Domain)
+				state := next.State(s.domain)
 				x := state.DownstreamOf(old.Cluster, old.Account)
 				if x == nil || !obsolete(x, now) {
 					return replica.ErrUnchanged
@@ -60,9 +60,9 @@ func (s *Service) expire(ctx context.Context) {
 			})
 		}
 		if err == nil {
-			s.env.Logger.Info(event)
+			s.logger.Info(event)
 		} else if ctx.Err() == nil && !errors.Is(err, replica.ErrNotLeader) {
-			s.env.Logger.Warn("cannot yet remove the record of a cluster", "cluster", old.Cluster, "reason", err.Error())
+			s.logger.Warn("cannot yet remove the record of a cluster", "cluster", old.Cluster, "reason", err.Error())
 			return
 		}
 	}

@@ -52,8 +52,8 @@ func (f *Follower) inherit(st *state) {
 // the new bundle. Normally those are the peers of clusters without a bundle endpoint. With urgent it names all, because
 // the rotation may finish before their next fetch. A forgotten cluster's peers still trust the root, so they are
 // included.
-func (s *Service) RotationNotes(urgent bool) (notes []string) {
-	state := s.env.Authority.Document().Of(s.env.Domain)
+func (s *Monitor) RotationNotes(urgent bool) (notes []string) {
+	state := s.authority.Document().Of(s.domain)
 	now := time.Now()
 	clustersOf := map[string][]string{}
 	var unknown []string

@@ -18,7 +18,7 @@ func TestOnlyALargeBusyFleetDelaysAWrite(t *testing.T) {
 		"a few stuck":   {current: 90, behind: 10},
 		"many absent":   {current: 50, absent: 50},
 	} {
-		s := NewService(Env{})
+		s := newPeerTable()
 		state := new(document.DomainState)
 		add := func(n int, stored uint64, p peer) {
 			for range n {

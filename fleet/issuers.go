@@ -31,15 +31,18 @@ func Services(
 ) ([]*grpc.ServiceDesc, error) {
 	state := a.Document().Of(td)
 	neverRotated := state.Rotation == nil && len(state.Past) == 0
-	if err := followed.CheckSigner(); err != nil && len(grants) > 0 && neverRotated {
+	err := followed.env.Rotation.CheckSignsIssuers(context.Background(), false) // sends no request to this CA's parent
+	if err != nil && len(grants) > 0 && neverRotated {
 		return nil, fmt.Errorf("issuers: %w", err)
 	}
 	byID := map[trust.ID]csr.DownstreamGrant{}
 	for id, g := range grants { // keyed in the trust domain that the config names
 		byID[id.WithDomain(td)] = g
 	}
-	c := csr.DownstreamConfig{Domain: td, Grants: byID, Signer: issuerSigner{td, a}, Joined: followed}
-	return []*grpc.ServiceDesc{csr.DownstreamService(service, c), csr.FollowService(service, c, followed.Follow)}, nil
+	c := csr.DownstreamConfig{Domain: td, Grants: byID, Signer: issuerSigner{td, a}, Joined: followed.joined}
+	return []*grpc.ServiceDesc{
+		csr.DownstreamService(service, c), csr.FollowService(service, c, followed.streams.Follow),
+	}, nil
 }
 
 // issuerSigner signs issuers for downstream servers. It records each one in the authority document before returning it,

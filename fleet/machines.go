@@ -61,24 +61,24 @@ func (m *MachineIDs) packed(now time.Time) []byte {
 		return m.paths
 	}
 	all := rows.Machines.Find(m.table)
-	holders := map[string]int{}
+	machines := map[string]int{}
 	for _, e := range all {
 		if !e.Value.Expired(now) {
-			holders[e.Value.Path]++
+			machines[e.Value.Path]++
 		}
 	}
-	maps.DeleteFunc(holders, func(path string, n int) bool { return !namesOneMachine(path, n) })
-	m.paths = packPaths(slices.Sorted(maps.Keys(holders)))
+	maps.DeleteFunc(machines, func(path string, n int) bool { return !namesOneMachine(path, n) })
+	m.paths = packPaths(slices.Sorted(maps.Keys(machines)))
 	m.next = now.Add(rereadAfter + time.Duration(len(all))*rereadEach)
 	return m.paths
 }
 
 // namesOneMachine reports whether a path is meant to be unique. A service account's is meant to be shared, and so is
 // one outside /machine/ that its own CA has given to several machines.
-func namesOneMachine(path string, holders int) bool {
+func namesOneMachine(path string, machines int) bool {
 	id, err := trust.ParseID("spiffe://any" + path)
 	_, _, isWorkload := id.Workload()
-	meantToBeUnique := holders == 1 || strings.HasPrefix(path, "/machine/")
+	meantToBeUnique := machines == 1 || strings.HasPrefix(path, "/machine/")
 	return err == nil && !isWorkload && meantToBeUnique
 }
 
@@ -124,8 +124,8 @@ type machineList struct {
 }
 
 // machineProblems reports the IDs that several CAs have given to a machine, and the clusters that were not compared.
-func (s *Service) machineProblems(now time.Time) (out []health.Finding) {
-	state := s.env.Authority.Document().Of(s.env.Domain)
+func (s *Monitor) machineProblems(now time.Time) (out []health.Finding) {
+	state := s.authority.Document().Of(s.domain)
 	var lists []machineList
 	var omitted []string
 	for i := range state.Downstream {
@@ -144,7 +144,7 @@ func (s *Service) machineProblems(now time.Time) (out []health.Finding) {
 	if len(lists) == 0 {
 		return out
 	}
-	if shared := s.compared.of(append(lists, machineList{"the parent", s.env.Machines.packed(now)})); len(shared) > 0 {
+	if shared := s.compared.of(append(lists, machineList{"the parent", s.machines.packed(now)})); len(shared) > 0 {
 		out = append(out, health.Found("downstream.machine-id", health.Warning, "the fleet",
 			"has given one ID to machines in several clusters: %s", text.List(shared, maxNamed)))
 	}
@@ -170,22 +170,22 @@ func (c *comparison) of(lists []machineList) []string {
 // sharedPaths describes each path that is on more than one list, in order, as in "/machine/a (east, west)".
 func sharedPaths(lists []machineList) (out []string) {
 	last := map[string]int{} // by path, the index of the last list that has it
-	holders := map[string][]string{}
+	listedBy := map[string][]string{}
 	for i, l := range lists {
 		plain, _ := unpackPaths(l.packed) // parseInventory has checked it
 		for path := range strings.FieldsSeq(plain) {
 			if before, seen := last[path]; seen && before != i {
-				if holders[path] == nil {
-					holders[path] = []string{lists[before].name}
+				if listedBy[path] == nil {
+					listedBy[path] = []string{lists[before].name}
 				}
-				holders[path] = append(holders[path], l.name)
+				listedBy[path] = append(listedBy[path], l.name)
 			}
 			last[path] = i
 		}
 	}
-	for _, path := range slices.Sorted(maps.Keys(holders)) {
+	for _, path := range slices.Sorted(maps.Keys(listedBy)) {
 		if namesOneMachine(path, 1) { // a cluster's text is shown only if it is a valid path
-			out = append(out, fmt.Sprintf("%s (%s)", text.Shorten(path, 200), text.List(holders[path], maxNamed)))
+			out = append(out, fmt.Sprintf("%s (%s)", text.Shorten(path, 200), text.List(listedBy[path], maxNamed)))
 		}
 	}
 	return out

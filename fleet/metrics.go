@@ -16,15 +16,15 @@ var (
 )
 
 // Describe implements prometheus.Collector.
-func (s *Service) Describe(ch chan<- *prometheus.Desc) {
+func (s *Monitor) Describe(ch chan<- *prometheus.Desc) {
 	ch <- contactDesc
 	ch <- issuerDesc
 }
 
 // Collect implements prometheus.Collector. It exports the clusters from which the parent expects reports.
-func (s *Service) Collect(ch chan<- prometheus.Metric) {
+func (s *Monitor) Collect(ch chan<- prometheus.Metric) {
 	sent := map[string]bool{} // a repeated series would fail the whole scrape
-	for _, c := range s.List() {
+	for _, c := range s.clusters.List() {
 		name := c.GetName()
 		if !c.GetFollows() || c.GetForgotten() != nil || sent[name] {
 			continue

@@ -6,66 +6,80 @@ import (
 
 	"github.com/chancery-project/chancery/admin/status"
 	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/bundle/distribute"
+	"github.com/chancery-project/chancery/ca/advice"
+	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/health"
-	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/trust"
 )
 
-// lagAfter is how long a downstream server has to follow a change, before that is a finding.
-const lagAfter = time.Minute
+// Monitor reports on the downstream servers, in findings, metrics and the advice for a rotation. It implements
+// prometheus.Collector, and is safe for concurrent use.
+type Monitor struct {
+	domain    trust.Domain
+	authority *authority.Manager
+	clusters  *Clusters
+	peers     *peerTable
+	machines  *MachineIDs // of this CA
+	advice    advice.Setup
+
+	compared comparison // of the clusters' machine IDs
+}
 
 // Problems returns the findings about the downstream servers.
-func (s *Service) Problems() []health.Finding {
+func (s *Monitor) Problems() []health.Finding {
 	now := time.Now()
-	clusters := status.MergeClusters([][]*adminv1.DownstreamCluster{s.List()}, false, now)
+	clusters := status.MergeClusters([][]*adminv1.DownstreamCluster{s.clusters.List()}, false, now)
 	return slices.Concat(status.JudgeClusters(clusters, now), s.copyProblems(now), s.signerProblems(now),
 		s.machineProblems(now))
 }
 
-// hasOtherRoots reports whether a server's report shows that it signs under another root than the parent, or trusts a
-// root that the parent does not. During a root rotation such differences are normal, and the gates judge them. Only
-// signing under a root that the parent does not list counts then.
-func hasOtherRoots(s *document.DomainState, r *document.Report) bool {
-	signing := s.Get(document.KindRoot, r.Signing)
-	if s.Rotation != nil && s.Rotation.Kind == document.KindRoot {
-		return signing == nil
+// copyProblems returns a finding for each cluster of which this replica sees two CAs. Forgetting the cluster
+// closes their streams, but both can still issue, so the finding stays.
+func (s *Monitor) copyProblems(now time.Time) (out []health.Finding) {
+	state := s.authority.Document().Of(s.domain)
+	for i := range state.Downstream {
+		x := &state.Downstream[i]
+		problem := "has two CAs with the same keys"
+		if !x.Forgotten.IsZero() && x.Refused == twinsText && now.Before(distribute.AcceptedUntil(state, x)) {
+			problem = "had two CAs with the same keys when it was forgotten, and their issuer is still valid"
+		} else if !s.peers.seesCopy(x, now) {
+			continue
+		}
+		f := health.Found("downstream.duplicate", health.Warning, "cluster "+state.DownstreamName(x), "%s", problem)
+		f.Remedy = advice.StopCopy + " " + advice.CA{Setup: s.advice, State: state}.ShutOut(x).String()
+		out = append(out, f)
 	}
-	return signing == nil || signing.State != document.StateActive ||
-		slices.ContainsFunc(r.Roots, func(id string) bool { return s.Get(document.KindRoot, id) == nil })
+	return out
 }
 
-// lagOf describes the most serious change that a server should have followed by now, but has not. It returns the zero
-// Lag if there is none.
-func lagOf(s *document.DomainState, x *document.DownstreamServer, now time.Time) status.Lag {
-	if x.Report == nil {
-		return status.Lag{}
+// signerProblems reports a parent under an external root that cannot sign its clusters' issuers, now or with its next
+// intermediate. It skips a compromised intermediate, which the rotation reports.
+func (s *Monitor) signerProblems(now time.Time) []health.Finding {
+	doc := s.authority.Document()
+	td := s.domain
+	state := doc.Of(td)
+	root, err := doc.Active(td, document.KindRoot)
+	if err != nil || root.HasKey() {
+		return nil
 	}
-	r := s.Rotation
-	overdue := func(since time.Time) bool { return now.Sub(since) > lagAfter }
-	for _, id := range x.Report.Roots {
-		removedAsStolen := s.Get(document.KindRoot, id) == nil && s.EverTainted()[string(document.KindRoot)+id] != nil
-		if removedAsStolen && (r == nil || overdue(r.Since)) {
-			return status.Lag{
-				Problem: "still trusted the compromised root " + id + " when it last reported", Critical: true,
-			}
+	anyLive := slices.ContainsFunc(state.Downstream, func(x document.DownstreamServer) bool { return x.Counts(now) })
+	active := state.IssuerUnder(root.ID)
+	hasClusters := anyLive || state.NeedsIntermediate(now)
+	compromised := active != nil && active.Tainted != nil
+	if !hasClusters || compromised {
+		return nil
+	}
+	if _, err := doc.ClusterSigner(td, root); err != nil {
+		return health.List("downstream.intermediate", health.CriticalIf(anyLive), "this CA",
+			"cannot sign the issuers of its clusters", err.Error())
+	}
+	if next := doc.Prepared(td); next != nil {
+		if err := doc.CheckIntermediate(td, next); err != nil {
+			return health.Warn("downstream.intermediate", "this CA",
+				"holds back its next issuer, which could not sign those of its clusters", err.Error())
 		}
 	}
-	if id := x.Report.Signing; id != "" && s.Get(document.KindRoot, id) == nil { // its calls to this CA's workloads fail
-		return status.Lag{Problem: "signed under root " + id + ", which this CA does not list, when it last reported"}
-	}
-	for i := range s.Revocations {
-		if v := &s.Revocations[i]; v.Version > x.Applied() && overdue(v.Time) {
-			return status.Lag{Problem: "has not confirmed the revocation of " + text.Time(v.Time)}
-		}
-	}
-	justRotated := len(s.Past) > 0 && !overdue(s.Past[0].Ended)
-	switch {
-	// The phase issue is exempt. There, changing the share of the new trust domain raises r.Version but keeps r.Since,
-	// so the server would at once seem overdue.
-	case r != nil && r.Version > x.Applied() && overdue(r.Since) && r.Phase != document.PhaseIssue:
-		return status.Lag{Problem: "has not confirmed phase " + string(r.Phase) + ", begun at " + text.Time(r.Since)}
-	case x.Report.Signing != "" && hasOtherRoots(s, x.Report) && !justRotated:
-		return status.Lag{Problem: "has other roots than this CA"}
-	}
-	return status.Lag{}
+	return nil
 }

@@ -21,7 +21,7 @@ func TestTheParentRefusesOnlyADownstreamServerThatIsTooOld(t *testing.T) {
 		}
 	}
 	old := metadata.NewIncomingContext(t.Context(), metadata.Pairs("chancery-protocol", "8"))
-	err := NewService(Env{}).Follow(old, csr.Caller{}, nil)
+	err := NewService(Env{}).streams.Follow(old, csr.Caller{}, nil)
 	if !strings.Contains(status.Convert(err).Message(), "upgrade the downstream server to 0.9.0") {
 		t.Errorf("an older one: %v", err)
 	}

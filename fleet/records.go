@@ -3,14 +3,10 @@ package fleet
 import (
 	"bytes"
 	"cmp"
-	"context"
 	"crypto/x509"
 	"encoding/json"
 	"fmt"
-	"maps"
 	"slices"
-	"strings"
-	"sync"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -18,87 +14,12 @@ import (
 	"github.com/chancery-project/chancery/ca/advice"
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/csr"
-	"github.com/chancery-project/chancery/internal/backoff"
 	"github.com/chancery-project/chancery/internal/clock"
-	"github.com/chancery-project/chancery/internal/task"
 	"github.com/chancery-project/chancery/trust"
 )
 
-// This file keeps the parent's records of its downstream servers in the authority document. Each replica holds the
-// latest request of each server in memory (peer.received), and Run writes those requests in batches.
-
-const (
-	// writeEvery is the shortest time between two writes. Each stores all reports that have arrived.
-	writeEvery = 500 * time.Millisecond
-	// contactEvery is how often the time of an unchanged report is stored.
-	contactEvery = 5 * time.Minute
-)
-
-// Run stores the reports until ctx is canceled.
-func (s *Service) Run(ctx context.Context) error {
-	var wg sync.WaitGroup
-	defer wg.Wait()
-	wg.Go(func() { task.Loop{Every: expireEvery, Delayed: true}.Run(ctx, task.Do(func() { s.expire(ctx) })) })
-	return task.Loop{
-		Wake: s.wake, Delayed: true, Spacing: writeEvery,
-		Retry: backoff.Backoff{Initial: 2 * tick, Max: 2 * tick}, StrictRetry: true,
-		Failure: &task.Failure{
-			Logger: s.env.Logger, Message: "cannot store the reports of downstream servers; retrying",
-			Severe: true, Report: true,
-		},
-	}.Run(ctx, func(ctx context.Context) error {
-		s.gather(ctx)
-		return s.store(ctx)
-	})
-}
-
-// store writes the requests that this replica has received into the document, unless they change nothing.
-func (s *Service) store(ctx context.Context) error {
-	a := s.env.Authority
-	now := time.Now()
-	peers := map[key]peer{}
-	s.mu.Lock()
-	for k, p := range s.peers {
-		peers[k] = *p
-	}
-	s.mu.Unlock()
-	used, limit := a.Size()
-	record := func(next *document.Document) error {
-		state := next.State(s.env.Domain)
-		changed := false
-		for _, k := range slices.SortedFunc(maps.Keys(peers), compareKeys) {
-			p := peers[k]
-			changed = recordPeer(state, k, p, next.Version, used > limit/4*3, now) || changed
-			changed = recordJWTKeys(state, k, p.received, now) || changed
-			changed = recordInventory(state, k, p.received, limit) || changed
-		}
-		if !changed {
-			return replica.ErrUnchanged
-		}
-		return nil
-	}
-	// Try the change on a copy first, to avoid a call to the store if nothing changes.
-	if record(a.Document().Clone()) == nil {
-		if err := a.Change(ctx, record); err != nil {
-			return err
-		}
-	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	// Forget the stored requests, except where a newer one has arrived meanwhile.
-	for k, stored := range peers {
-		if p := s.peers[k]; p.received == stored.received {
-			p.received = nil
-		}
-	}
-	return nil
-}
-
-func compareKeys(a, b key) int {
-	return strings.Compare(a.cluster+"/"+a.account, b.cluster+"/"+b.account)
-}
+// This file changes the parent's records of its downstream servers in the authority document.
 
 // recordPeer updates the record of one server from what this replica has received, and reports whether that is worth a
 // write. version is that of the document being written. full is set if the document is nearly full, so that the

@@ -14,6 +14,7 @@ import (
 	"github.com/chancery-project/chancery/api/syncwire"
 	"github.com/chancery-project/chancery/bundle/distribute"
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/notify"
 	"github.com/chancery-project/chancery/rotate/phases"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/endorsement"
@@ -54,8 +55,16 @@ type inputs struct {
 	loading     bool   // Istio's sidecars or an absent agent in the parent's cluster may lack a CRL
 }
 
+// stateSigner builds and signs the state, once for all streams. It is safe for concurrent use.
+type stateSigner struct {
+	env Env
+
+	building notify.Mutex
+	signed   *signedState // the state that was last built; guarded by building
+}
+
 // current returns the signed state. It builds a new one if the inputs have changed, or after rebuildEvery.
-func (s *Service) current(now time.Time) (*signedState, error) {
+func (s *stateSigner) current(now time.Time) (*signedState, error) {
 	s.building.Lock()
 	defer s.building.Unlock()
 	signer, err := s.env.Distribution.Signer()

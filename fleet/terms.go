@@ -19,16 +19,9 @@ import (
 // This file changes the terms of one cluster, and the defaults of the fleet. The terms are the lifetime of the
 // cluster's issuers, and whether it shares its JWT keys.
 
-// SetDownstream calls Set in the name of the caller.
-func (s adminService) SetDownstream(
-	ctx context.Context, q *adminv1.SetDownstreamRequest,
-) (*adminv1.DownstreamCluster, error) {
-	return asCaller(ctx, s.Set, q)
-}
-
 // Set changes the terms of a cluster, and returns the cluster with the new terms. The cluster keeps its credential and
 // its issuers.
-func (s *Service) Set(
+func (s *Commands) Set(
 	ctx context.Context, actor string, q *adminv1.SetDownstreamRequest,
 ) (after *adminv1.DownstreamCluster, _ error) {
 	lifetime := q.GetIssuerLifetime().AsDuration()
@@ -43,7 +36,7 @@ func (s *Service) Set(
 		return nil, status.Error(codes.InvalidArgument, "nothing to change: pass --issuer-lifetime or --share-jwt-keys")
 	}
 	err := s.commit(ctx, actor, "downstream set "+q.GetName()+detail, func(next *document.Document) error {
-		x, err := find(next.State(s.env.Domain), q.GetName())
+		x, err := find(next.State(s.domain), q.GetName())
 		switch {
 		case err != nil:
 			return err
@@ -55,7 +48,7 @@ func (s *Service) Set(
 			}
 		}
 		choose(&x.JWTKeys, q.ShareJwtKeys)
-		after = s.describe(next, x)
+		after = s.clusters.describe(next, x)
 		return nil
 	})
 	return after, err
@@ -83,15 +76,8 @@ func IssuerLifetime(s *document.DomainState, who audit.Requester, asked time.Dur
 	return asked
 }
 
-// SetFleetDefaults calls SetDefaults in the name of the caller.
-func (s adminService) SetFleetDefaults(
-	ctx context.Context, q *adminv1.SetFleetDefaultsRequest,
-) (*adminv1.FleetDefaults, error) {
-	return asCaller(ctx, s.SetDefaults, q)
-}
-
 // SetDefaults changes what the fleet shares, and returns the result.
-func (s *Service) SetDefaults(
+func (s *Commands) SetDefaults(
 	ctx context.Context, actor string, q *adminv1.SetFleetDefaultsRequest,
 ) (after *adminv1.FleetDefaults, _ error) {
 	detail := choiceText("share-jwt-keys", q.ShareJwtKeys) + choiceText("inherit-federation", q.InheritFederation)
@@ -99,7 +85,7 @@ func (s *Service) SetDefaults(
 		return nil, status.Error(codes.InvalidArgument, "nothing to change: pass --share-jwt-keys or --inherit-federation")
 	}
 	err := s.commit(ctx, actor, "downstream defaults"+detail, func(next *document.Document) error {
-		state := next.State(s.env.Domain)
+		state := next.State(s.domain)
 		if state.Parent != nil {
 			return errors.New("this CA follows a parent; run the command there")
 		}

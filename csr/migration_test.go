@@ -52,7 +52,7 @@ func newMoving(t *testing.T, changes ...func(*world, *csr.Config)) *moving {
 		t.Fatal("it does not drive")
 	}
 	m.world = newWorld(t, withPods, func(w *world, c *csr.Config) {
-		c.Authority = m.authority
+		c.Authority = m.authority.Signing
 		c.Aliases = []trust.Domain{must(trust.ParseDomain("legacy.example"))}
 		c.Agents = hub.New(hub.Config{Ledger: m.ledger})
 		distributor(c).OnRevoked = func() *revocation.Set { return m.revoked }
@@ -68,7 +68,7 @@ func newMoving(t *testing.T, changes ...func(*world, *csr.Config)) *moving {
 			Migration: &document.Migration{From: "cluster.local", To: "new.example"},
 		}
 	})
-	if err := m.authority.MakeSuccessors(t.Context(), "m"); err != nil {
+	if err := m.authority.Successors.Make(t.Context(), "m"); err != nil {
 		t.Fatal(err)
 	}
 	m.phase(document.PhaseDistribute)
@@ -88,8 +88,8 @@ func (m *moving) phase(p document.Phase, namespaces ...string) {
 	m.change(func(_ *document.Document, s *document.DomainState) {
 		s.Rotation.Phase = p
 		if p == document.PhaseActivate {
-			s.Activate(document.KindRoot, s.Rotation.ToRoot, time.Now())
-			s.Activate(document.KindIssuer, s.Rotation.ToIssuer, time.Now())
+			s.Authorities.Activate(document.KindRoot, s.Rotation.ToRoot, time.Now())
+			s.Authorities.Activate(document.KindIssuer, s.Rotation.ToIssuer, time.Now())
 		}
 		s.Rotation.Migration.Namespaces = namespaces
 	})

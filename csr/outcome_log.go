@@ -97,14 +97,14 @@ func (l *outcomeLog) recordRefusal(c caller, asked string, d *Denial) {
 	}
 	switch d.Reason {
 	case ReasonDomain:
-		l.ledger.RefusedDomain(c.client(asked, true))
+		l.ledger.Lockouts.RefusedDomain(c.client(asked, true))
 	case ReasonRevoked, ReasonSVIDRevoked, ReasonPodGone, ReasonAccountGone, ReasonNotOnNode, ReasonNoCredential,
 		ReasonRegistration, ReasonMachineUnknown, ReasonAudience, ReasonJWTDisabled, reasonChoice:
 	// Any final refusal with another reason may be a lockout.
 	default:
 		switch d.Code {
 		case codes.Unauthenticated, codes.PermissionDenied, codes.InvalidArgument, codes.FailedPrecondition:
-			l.ledger.Failed(c.remote, "a request from its address was refused with "+d.Reason)
+			l.ledger.Lockouts.Failed(c.remote, "a request from its address was refused with "+d.Reason)
 		}
 	}
 }

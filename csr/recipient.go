@@ -42,7 +42,7 @@ func (r *recipient) recordAgent(ledger *evidence.Ledger, leaf evidence.Leaf) {
 	c := r.caller
 	nodeMode := r.request.pod != ""
 	origin := r.recorder.clusters.origin(*c, nodeMode)
-	ledger.ToAgentFrom(c.ID.String(), r.request.agent, c.attestation.PodHash, origin, leaf)
+	ledger.Recorder.ToAgentFrom(c.ID.String(), r.request.agent, c.attestation.PodHash, origin, leaf)
 	if o := r.recorder.observer; o != nil {
 		o.IssuedToAgent(AgentCertificate{c.Caller, r.grant.id, leaf, r.grant.att.PodHash, nodeMode})
 	}
@@ -70,5 +70,5 @@ func (r *recipient) recordClient(ctx context.Context, ledger *evidence.Ledger, l
 	if c.shown != nil {
 		who.Shown = hex.EncodeToString(c.shown.SerialNumber.Bytes())
 	}
-	ledger.ToClient(who, leaf)
+	ledger.Recorder.ToClient(who, leaf)
 }

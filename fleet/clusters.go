@@ -35,7 +35,7 @@ func (s *Clusters) List() []*adminv1.DownstreamCluster {
 	}
 	// Add the servers that have a valid issuer under a current root, even if they do not follow.
 	for _, b := range state.DownstreamIssuers {
-		if !now.Before(b.Until) || state.Get(document.KindRoot, b.Root) == nil {
+		if !now.Before(b.Until) || state.Authorities.Get(document.KindRoot, b.Root) == nil {
 			continue
 		}
 		i := slices.IndexFunc(all, func(c *adminv1.DownstreamCluster) bool { return c.GetName() == b.To })
@@ -57,11 +57,11 @@ func (s *Clusters) describe(doc *document.Document, x *document.DownstreamServer
 	last, connected := s.peers.contact(x)
 	lag := lagOf(state, x, time.Now())
 	out := &adminv1.DownstreamCluster{
-		Name: state.DownstreamName(x), Follows: true, Connected: connected, LastContact: rpc.Timestamp(last),
+		Name: state.Downstream.Name(x), Follows: true, Connected: connected, LastContact: rpc.Timestamp(last),
 		CountsUntil: rpc.Timestamp(x.Until), Forgotten: rpc.Timestamp(x.Forgotten), RefusedCrl: x.Refused,
 		Current: x.Report != nil && x.Applied() >= state.Revision() && !hasOtherRoots(state, x.Report),
 		Lag:     lag.Problem, LagCritical: lag.Critical, Unjoined: x.Join != nil && !x.Join.Joined(),
-		SharesJwtKeys: state.SharesJWTKeys(x), IssuerLifetime: issuerLifetime(x),
+		SharesJwtKeys: state.Hierarchy().SharesJWTKeys(x), IssuerLifetime: issuerLifetime(x),
 	}
 	namespace, account, _ := strings.Cut(x.Account, "/")
 	if id, err := trust.WorkloadID(doc.CurrentDomain(s.domain), namespace, account); err == nil {
@@ -94,12 +94,12 @@ func (s *Clusters) describe(doc *document.Document, x *document.DownstreamServer
 // root that the parent does not. During a root rotation such differences are normal, and the gates judge them. Only
 // signing under a root that the parent does not list counts then.
 func hasOtherRoots(s *document.DomainState, r *document.Report) bool {
-	signing := s.Get(document.KindRoot, r.Signing)
+	signing := s.Authorities.Get(document.KindRoot, r.Signing)
 	if s.Rotation != nil && s.Rotation.Kind == document.KindRoot {
 		return signing == nil
 	}
 	return signing == nil || signing.State != document.StateActive ||
-		slices.ContainsFunc(r.Roots, func(id string) bool { return s.Get(document.KindRoot, id) == nil })
+		slices.ContainsFunc(r.Roots, func(id string) bool { return s.Authorities.Get(document.KindRoot, id) == nil })
 }
 
 // lagAfter is how long a downstream server has to follow a change, before that is a finding.
@@ -114,14 +114,14 @@ func lagOf(s *document.DomainState, x *document.DownstreamServer, now time.Time)
 	r := s.Rotation
 	overdue := func(since time.Time) bool { return now.Sub(since) > lagAfter }
 	for _, id := range x.Report.Roots {
-		removedAsStolen := s.Get(document.KindRoot, id) == nil && s.EverTainted()[string(document.KindRoot)+id] != nil
+		removedAsStolen := s.Authorities.Get(document.KindRoot, id) == nil && s.Taints().Ever()[string(document.KindRoot)+id] != nil
 		if removedAsStolen && (r == nil || overdue(r.Since)) {
 			return status.Lag{
 				Problem: "still trusted the compromised root " + id + " when it last reported", Critical: true,
 			}
 		}
 	}
-	if id := x.Report.Signing; id != "" && s.Get(document.KindRoot, id) == nil { // its calls to this CA's workloads fail
+	if id := x.Report.Signing; id != "" && s.Authorities.Get(document.KindRoot, id) == nil { // its calls to this CA's workloads fail
 		return status.Lag{Problem: "signed under root " + id + ", which this CA does not list, when it last reported"}
 	}
 	for i := range s.Revocations {

@@ -136,7 +136,7 @@ func (s *Commands) commit(ctx context.Context, actor, detail string, apply func(
 // find returns the record with a name, or nil if the name is that of a server that does not follow.
 func find(s *document.DomainState, name string) (*document.DownstreamServer, error) {
 	for i := range s.Downstream {
-		if x := &s.Downstream[i]; name == s.DownstreamName(x) || name == x.Cluster+"/"+x.Account {
+		if x := &s.Downstream[i]; name == s.Downstream.Name(x) || name == x.Cluster+"/"+x.Account {
 			return x, nil
 		}
 	}

@@ -60,7 +60,7 @@ func unauthenticated(reason, format string, args ...any) error {
 // checkClaims accepts the key with which the cluster has joined, and then returns true. It accepts another key only
 // with a valid, unused join token, and then returns false.
 func checkClaims(s *document.DomainState, c claims, now time.Time) (joined bool, _ error) {
-	x := s.DownstreamOf(c.Cluster, document.JoinedAccount)
+	x := s.Downstream.Get(c.Cluster, document.JoinedAccount)
 	sum := sha256.Sum256([]byte(c.Join))
 	switch {
 	case s.BundleKey == nil || !namesParent(s, c.Parent):
@@ -110,7 +110,7 @@ func (s joinedServers) useJoinToken(ctx context.Context, c claims, now time.Time
 			if joined, err := checkClaims(state, c, now); err != nil || joined {
 				return cmp.Or(err, replica.ErrUnchanged)
 			}
-			x := state.DownstreamOf(c.Cluster, document.JoinedAccount)
+			x := state.Downstream.Get(c.Cluster, document.JoinedAccount)
 			join := *x.Join
 			join.Pin = pin
 			x.Join = &join
@@ -129,7 +129,7 @@ func (s joinedServers) useJoinToken(ctx context.Context, c claims, now time.Time
 // MaxLifetime returns the longest lifetime of the issuers of a cluster that an admin has added, or 0 for any other. It
 // implements csr.JoinedServers.
 func (s joinedServers) MaxLifetime(cluster string) time.Duration {
-	x := s.authority.Document().Of(s.domain).DownstreamOf(cluster, document.JoinedAccount)
+	x := s.authority.Document().Of(s.domain).Downstream.Get(cluster, document.JoinedAccount)
 	if x == nil || x.Join == nil {
 		return 0
 	}
@@ -138,7 +138,7 @@ func (s joinedServers) MaxLifetime(cluster string) time.Duration {
 
 // checkKey refuses a joined server that an admin has replaced since it authenticated.
 func checkKey(s *document.DomainState, k key, credential string) *csr.Denial {
-	x := s.DownstreamOf(k.cluster, k.account)
+	x := s.Downstream.Get(k.cluster, k.account)
 	hasCurrentKey := x != nil && x.Join.Joined() && credential == keyCredential+x.Join.Pin
 	if k.account != document.JoinedAccount || hasCurrentKey {
 		return nil

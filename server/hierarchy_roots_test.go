@@ -59,7 +59,7 @@ func (s *testCA) importIntermediate(from *world.Source, pathLen int) error {
 	a := s.servers[0].authority
 	from.MinPathLen = pathLen
 	from.MaxPathLen = pathLen
-	return a.Import(ctx, "test", must(from.Sign(ctx, must(a.Request(ctx, "test", "", false)))))
+	return a.Importer.Import(ctx, "test", must(from.Sign(ctx, must(a.Requests.ForAdmin(ctx, "test", "", false)))))
 }
 
 // useSource adds a source to the config, and returns the request for a rotation to its root.
@@ -276,7 +276,7 @@ func TestASourceWithoutRoomIsRefusedFirst(t *testing.T) {
 				parent.add("east", false)
 				q := parent.useSource(c.make(w))
 				time.Sleep(10 * time.Second)
-				_, err := parent.servers[0].rotation.Plan(q)
+				_, err := parent.servers[0].rotation.Planner.Plan(q)
 				checkRefusal(t, err, c.want)
 				checkRefusal(t, parent.rotateAt(0, q), c.want)
 				must(parent.servers[0].downstream.Forget(t.Context(), "test", "east"))

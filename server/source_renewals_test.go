@@ -133,7 +133,7 @@ func TestEachRootHasItsOwnRequest(t *testing.T) {
 		time.Sleep(time.Minute)
 		request := func(root string) (der []byte) {
 			m.Check(m.on(1, func() (err error) {
-				der, err = m.servers[1].authority.Request(t.Context(), "test", root, false)
+				der, err = m.servers[1].authority.Requests.ForAdmin(t.Context(), "test", root, false)
 				return err
 			}))
 			return der
@@ -152,7 +152,7 @@ func TestEachRootHasItsOwnRequest(t *testing.T) {
 			t.Fatal("the old issuer was not renewed, or the request has changed")
 		}
 		chain := must(offline.Sign(t.Context(), der))
-		m.Check(m.on(1, func() error { return m.servers[1].authority.Import(t.Context(), "test", chain) }))
+		m.Check(m.on(1, func() error { return m.servers[1].authority.Importer.Import(t.Context(), "test", chain) }))
 		m.Within(30*time.Minute, m.trustsOnly(pki.ID(offline.Root.Cert)), m.inPhase(""))
 	})
 }
@@ -237,7 +237,7 @@ func TestReadmit(t *testing.T) {
 				}
 				m.Check(m.rotateTo(source.RootFile()))
 				m.Within(30*time.Minute, m.trustsOnly(readmit.Root), m.inPhase(""))
-				checkRefusal(t, m.state().CheckUntainted(stolen), "given up as compromised")
+				checkRefusal(t, m.state().Taints().CheckUntainted(stolen), "given up as compromised")
 			})
 		})
 	}
@@ -264,6 +264,6 @@ func TestAStolenRootKeyDoesNotReturnWithAnotherIdentifier(t *testing.T) {
 			Kind: document.KindRoot, Reason: document.ReasonCompromised, NewRoot: planner.NewRoot{Name: planner.Generate},
 		}))
 		m.Within(5*time.Minute, m.inPhase(""))
-		checkRefusal(t, m.state().CheckUntainted(pkitest.New(t, "root", nil, pkitest.Renews(root)).Cert), "compromised")
+		checkRefusal(t, m.state().Taints().CheckUntainted(pkitest.New(t, "root", nil, pkitest.Renews(root)).Cert), "compromised")
 	})
 }

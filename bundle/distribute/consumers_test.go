@@ -3,7 +3,6 @@ package distribute
 import (
 	"encoding/hex"
 	"net"
-	"path/filepath"
 	"sync"
 	"testing"
 	"time"
@@ -14,9 +13,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/statusrecord"
-	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/rotate/evidence"
 	"github.com/chancery-project/chancery/sync/hub"
 	"github.com/chancery-project/chancery/test/wait"
@@ -78,16 +75,13 @@ func rotate(t *testing.T, s *server, phase document.Phase, reason document.Reaso
 // TestD4EvidenceIsOfTheVersionThatIsAcknowledged checks that a status record that acknowledges a document version has
 // consumer evidence for that version's goal, and is updated as consumers report.
 func TestD4EvidenceIsOfTheVersionThatIsAcknowledged(t *testing.T) {
-	dir := t.TempDir()
-	st := must(store.CreateSQLite(t.Context(), filepath.Join(dir, "state.db")))
-	t.Cleanup(func() { st.Close() })
-	a := start(t, dir, st, must(keys.CreateSealer(filepath.Join(dir, "k"))), "a", 20_000_000)
+	a := start(newCA(t), "a")
 	record := func(what string, ok func(statusrecord.Record) bool) statusrecord.Record {
 		t.Helper()
 		for deadline := time.Now().Add(wait.Limit); ; time.Sleep(5 * time.Millisecond) {
 			all := a.config.StatusRecords.All()
 			for _, n := range all { // must be true of every record written
-				if doc := a.authority.Document(); n.Acknowledged == doc.Version && !n.Evidence.Goal.Equal(doc.Domains[td.String()].Goal()) {
+				if doc := a.authority.Document(); n.Acknowledged == doc.Version && !n.Evidence.Goal.Equal(doc.Domains[td.String()].Succession().Goal()) {
 					t.Fatalf("version %d is acknowledged with evidence for %+v", n.Acknowledged, n.Evidence.Goal)
 				}
 				if ok(n) {
@@ -101,7 +95,7 @@ func TestD4EvidenceIsOfTheVersionThatIsAcknowledged(t *testing.T) {
 	}
 	id := []byte("sixteen bytes ID")
 	consumer := evidence.Agent("spiffe://cluster.local/ns/foo/sa/web", id)
-	a.Consumers().ToAgent("spiffe://cluster.local/ns/foo/sa/web", id, evidence.Leaf{Issuer: "aa", NotAfter: time.Now().Add(time.Hour)})
+	a.Consumers().Recorder.ToAgent("spiffe://cluster.local/ns/foo/sa/web", id, evidence.Leaf{Issuer: "aa", NotAfter: time.Now().Add(time.Hour)})
 	record("the first note", func(n statusrecord.Record) bool { return n.Acknowledged > 0 })
 	rotate(t, a, document.PhaseDistribute, document.ReasonRequested)
 	version := a.authority.Document().Version
@@ -135,10 +129,7 @@ func TestD4EvidenceIsOfTheVersionThatIsAcknowledged(t *testing.T) {
 // TestD6AgentsHearWhichIssuersToLeave checks that agents are told to replace an issuer's certificates only once it has
 // a successor, and only if a key may be compromised.
 func TestD6AgentsHearWhichIssuersToLeave(t *testing.T) {
-	dir := t.TempDir()
-	st := must(store.CreateSQLite(t.Context(), filepath.Join(dir, "state.db")))
-	t.Cleanup(func() { st.Close() })
-	a := start(t, dir, st, must(keys.CreateSealer(filepath.Join(dir, "k"))), "a", 20_000_000)
+	a := start(newCA(t), "a")
 	s := agent(t, a)
 	next := func() *chanceryv1.SyncUpdate {
 		t.Helper()

@@ -30,14 +30,14 @@ func TestD22BothDomainsOfAMigrationAreRevoked(t *testing.T) {
 			Started: time.Now(), Since: time.Now(), Migration: &document.Migration{From: "cluster.local", To: "new.example"},
 		}
 	})
-	if err := w.authority.MakeSuccessors(t.Context(), "m"); err != nil {
+	if err := w.authority.Successors.Make(t.Context(), "m"); err != nil {
 		t.Fatal(err)
 	}
 	change(func(s *document.DomainState) { s.Rotation.Phase = document.PhaseIssue })
 	chains := map[*x509.Certificate][]*x509.Certificate{}
 	issue := func(id string) *x509.Certificate {
 		t.Helper()
-		p := must(w.authority.Issuers())
+		p := must(w.authority.Signing.Issuers())
 		i := must(p.As(must(trust.ParseID(id))))
 		token := must(i.Prepare(w.profile, ca.Request{ID: must(trust.ParseID(id)), PublicKey: newKey().Public()}))
 		leaf := must(x509.ParseCertificate(must(i.Issue(t.Context(), token)).DER))
@@ -83,14 +83,14 @@ func TestD22BothDomainsOfAMigrationAreRevoked(t *testing.T) {
 	}
 	// After the old root is removed, the new domain's certificate stays revoked. Either name restores the identity.
 	change(func(s *document.DomainState) {
-		s.Activate(document.KindRoot, s.Rotation.ToRoot, time.Now())
-		s.Activate(document.KindIssuer, s.Rotation.ToIssuer, time.Now())
+		s.Authorities.Activate(document.KindRoot, s.Rotation.ToRoot, time.Now())
+		s.Authorities.Activate(document.KindIssuer, s.Rotation.ToIssuer, time.Now())
 		s.Become(td, to)
 		s.DropRoot(s.Rotation.FromRoot)
 		s.EndRotation("done", time.Now())
 	})
 	check("in the end", []*x509.Certificate{newWeb}, []*x509.Certificate{newDB})
-	if err := w.authority.Restore(t.Context(), "unix:test", must(trust.ParseID(web)), time.Now()); err != nil {
+	if err := w.authority.Revoker.Restore(t.Context(), "unix:test", must(trust.ParseID(web)), time.Now()); err != nil {
 		t.Error(err)
 	}
 	w.refresh()

@@ -73,7 +73,7 @@ func (p Pipeline) Sign(ctx context.Context, orders iter.Seq[*Order], pacer Pacer
 	for _, o := range b.orders {
 		if o.Err == nil {
 			p.Sampler.Offer(o.Certificate) // it verifies some certificates, as a peer would
-			p.Agents.Issued(o.API, o.ID.String(), o.Certificate.NotAfter)
+			p.Agents.Issuances.Add(o.API, o.ID.String(), o.Certificate.NotAfter)
 			o.Recipient.Record(ctx, p.Agents.Ledger(), o.Certificate)
 		}
 	}

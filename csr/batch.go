@@ -119,7 +119,7 @@ func (b *batch) Go(helpers *sync.WaitGroup, work func()) bool {
 func (b *batch) beginReissue(requests []certRequest) {
 	renews := func(r certRequest) bool { return r.api == apiNative && !r.expiry.IsZero() }
 	if slices.ContainsFunc(requests, renews) {
-		b.reissue = b.admitter.agents.BeginReissue(b.caller.ID.String(), b.caller.location())
+		b.reissue = b.admitter.agents.Reissuer.Begin(b.caller.ID.String(), b.caller.location())
 	}
 }
 

@@ -29,7 +29,7 @@ type issuerSource struct {
 // progress, and rotations wait for it, until the snapshot is released with Leave.
 func (s *issuerSource) enter() (*IssuerCall, *Denial) {
 	var err error
-	r := evidence.Enter(s.ledger, func() (*IssuerCall, *evidence.Calls) {
+	r := evidence.Enter(s.ledger.InFlight, func() (*IssuerCall, *evidence.Calls) {
 		var pair *authority.Pair
 		if pair, err = s.authority.Issuers(); err != nil {
 			return nil, nil

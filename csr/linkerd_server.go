@@ -50,12 +50,12 @@ func NewLinkerdServer(s *Service, certificate func() *trust.Identity, c LinkerdC
 	if !ok {
 		return nil, fmt.Errorf("cluster %q cannot verify the tokens of Linkerd proxies", c.Cluster)
 	}
-	s.listeners.ledger.WatchRoots(func(client evidence.Client) bool { return tokens.ShowsRoots(client.Pod) })
+	s.listeners.ledger.Liveness.WatchRoots(func(client evidence.Client) bool { return tokens.ShowsRoots(client.Pod) })
 	config := s.listeners.tlsConfig(certificate)
 	config.MinVersion = tls.VersionTLS13
 	config.NextProtos = []string{"h2"}
 	creds := observed{
-		optionalALPN{credentials.NewTLS(config), config, s.validity}, s.listeners.ledger.Failed,
+		optionalALPN{credentials.NewTLS(config), config, s.validity}, s.listeners.ledger.Lockouts.Failed,
 		"restart its pod with the current roots",
 	}
 	g := s.listeners.newGRPC(creds, linkerdLimits, grpc.UnaryInterceptor(s.listeners.panics.recoverUnary),

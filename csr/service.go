@@ -16,7 +16,7 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// Authority supplies the issuers. *authority.Manager implements it.
+// Authority supplies the issuers. *authority.Signing implements it.
 type Authority interface {
 	// Issuers returns the active issuers. An error means that the server is not ready.
 	Issuers() (*authority.Pair, error)
@@ -119,12 +119,12 @@ func NewService(c Config) (*Service, error) {
 	}
 	s := newSteps(&c)
 	addAPIs(s, &c)
-	c.Agents.SetAdmissionRate(c.Admission.Global.PerSecond)
+	c.Agents.Reissuer.SetAdmissionRate(c.Admission.Global.PerSecond)
 	live := &liveness{clusters: s.clusters, distributor: c.Distributor, machines: c.Machines}
 	ledger := c.Agents.Ledger()
-	ledger.WatchPods(live.running)
-	ledger.WatchExclusions(live.excluded)
-	ledger.WatchNodes(live)
+	ledger.Liveness.WatchPods(live.running)
+	ledger.Exclusions.WatchExclusions(live.excluded)
+	ledger.Liveness.WatchNodes(live)
 	return s, nil
 }
 

@@ -27,10 +27,10 @@ const closeDelay = time.Second
 // credentials returns the TLS credentials of the main listener. They report each client that rejects the server's
 // certificate to the ledger, and to the observer if that is a HandshakeObserver.
 func (l *listenerConfig) credentials(current func() *trust.Identity) credentials.TransportCredentials {
-	failed := l.ledger.Failed
+	failed := l.ledger.Lockouts.Failed
 	if o, ok := l.observer.(HandshakeObserver); ok {
 		failed = func(remote, reason string) {
-			l.ledger.Failed(remote, reason)
+			l.ledger.Lockouts.Failed(remote, reason)
 			if strings.Contains(reason, "certificate") { // crypto/tls exposes a received alert only as text
 				o.CertificateRejected(remote)
 			}

@@ -83,7 +83,7 @@ func (p *peer) twins(now time.Time) []*link {
 func checkKeepsEntries(
 	s *document.DomainState, x *document.DownstreamServer, r *received, c document.IssuerCRL, now time.Time,
 ) string {
-	stored := crlOf(s.HierarchyCRLs(), c.Issuer) // a copy may have joined under another name
+	stored := crlOf(s.Hierarchy().CRLs(), c.Issuer) // a copy may have joined under another name
 	if stored == nil || stored.Entries == 0 || now.After(stored.Next) || !c.Supersedes(*stored) {
 		return ""
 	}

@@ -50,7 +50,7 @@ func (s *Recorder) expire(ctx context.Context) {
 		if err == nil {
 			err = a.ChangeAsLeader(ctx, func(next *document.Document) error {
 				state := next.State(s.domain)
-				x := state.DownstreamOf(old.Cluster, old.Account)
+				x := state.Downstream.Get(old.Cluster, old.Account)
 				if x == nil || !obsolete(x, now) {
 					return replica.ErrUnchanged
 				}

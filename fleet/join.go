@@ -50,7 +50,7 @@ func (s *Commands) Add(
 		Token: sum[:], Created: now, Expires: now.Add(ttl).Truncate(time.Second), MaxLifetime: lifetime,
 	}
 	a.Refresh(ctx) // for the newest terms
-	existing := a.Document().Of(s.domain).DownstreamOf(q.GetName(), document.JoinedAccount)
+	existing := a.Document().Of(s.domain).Downstream.Get(q.GetName(), document.JoinedAccount)
 	if existing != nil && existing.Join != nil && q.GetKeepIssuerLifetime() {
 		join.MaxLifetime = existing.Join.MaxLifetime
 		join.Exact = existing.Join.Exact
@@ -64,9 +64,9 @@ func (s *Commands) Add(
 			return err
 		}
 		state := next.State(s.domain)
-		x := state.DownstreamOf(q.GetName(), document.JoinedAccount)
+		x := state.Downstream.Get(q.GetName(), document.JoinedAccount)
 		choose(&x.JWTKeys, q.ShareJwtKeys)
-		resp.SharesJwtKeys = state.SharesJWTKeys(x)
+		resp.SharesJwtKeys = state.Hierarchy().SharesJWTKeys(x)
 		return nil
 	}
 	detail := fmt.Sprintf("downstream add %s: join token until %s, issuers for %s", q.GetName(),
@@ -120,7 +120,7 @@ func permitJoin(d *document.Document, td trust.Domain, name string, join *docume
 				name, x.Account)
 		}
 	}
-	x := s.DownstreamOf(name, document.JoinedAccount)
+	x := s.Downstream.Get(name, document.JoinedAccount)
 	if x == nil {
 		s.Downstream = append(s.Downstream, document.DownstreamServer{Cluster: name, Account: document.JoinedAccount})
 		x = &s.Downstream[len(s.Downstream)-1]

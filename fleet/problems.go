@@ -47,7 +47,7 @@ func (s *Monitor) copyProblems(now time.Time) (out []health.Finding) {
 		} else if !s.peers.seesCopy(x, now) {
 			continue
 		}
-		f := health.Found("downstream.duplicate", health.Warning, "cluster "+state.DownstreamName(x), "%s", problem)
+		f := health.Found("downstream.duplicate", health.Warning, "cluster "+state.Downstream.Name(x), "%s", problem)
 		f.Remedy = advice.StopCopy + " " + advice.CA{Setup: s.advice, State: state}.ShutOut(x).String()
 		out = append(out, f)
 	}
@@ -65,8 +65,8 @@ func (s *Monitor) signerProblems(now time.Time) []health.Finding {
 		return nil
 	}
 	anyLive := slices.ContainsFunc(state.Downstream, func(x document.DownstreamServer) bool { return x.Counts(now) })
-	active := state.IssuerUnder(root.ID)
-	hasClusters := anyLive || state.NeedsIntermediate(now)
+	active := state.Succession().IssuerUnder(root.ID)
+	hasClusters := anyLive || state.Hierarchy().NeedsIntermediate(now)
 	compromised := active != nil && active.Tainted != nil
 	if !hasClusters || compromised {
 		return nil

@@ -2,6 +2,7 @@
 package csrtest
 
 import (
+	"cmp"
 	"crypto/x509"
 	"sync/atomic"
 
@@ -44,12 +45,15 @@ type Distributor struct {
 	ForeignIssuer bool // no issuer is the CA's own
 }
 
+// nothingRevoked is the answer if OnRevoked gives none.
+var nothingRevoked = revocation.NewSet(nil, nil, true)
+
 // Revoked implements csr.Distributor.
 func (d *Distributor) Revoked() *revocation.Set {
 	if d.OnRevoked == nil {
-		return nil
+		return nothingRevoked
 	}
-	return d.OnRevoked()
+	return cmp.Or(d.OnRevoked(), nothingRevoked)
 }
 
 // Tainted implements csr.Distributor.

@@ -158,7 +158,7 @@ func (l *linkerdRoots) configMap() (roots []string, changed time.Time) {
 
 // LinkerdHolders returns Linkerd's ConfigMap and the live pods with proxies, including pods that have yet to start. It
 // returns an error if some may be missing.
-func (c *Cluster) LinkerdHolders() ([]phases.Holder, error) {
+func (c *Cluster) LinkerdHolders() ([]phases.LinkerdTrust, error) {
 	w := c.Index
 	now := time.Now()
 	if c.linkerdRoots == nil {
@@ -171,7 +171,7 @@ func (c *Cluster) LinkerdHolders() ([]phases.Holder, error) {
 		return nil, err
 	}
 	roots, changed := c.linkerdRoots.configMap()
-	all := []phases.Holder{
+	all := []phases.LinkerdTrust{
 		{Namespace: c.linkerdRoots.namespace, Name: names.LinkerdConfigMap, ConfigMap: true, Roots: roots},
 	}
 	for p := range w.all {
@@ -179,7 +179,7 @@ func (c *Cluster) LinkerdHolders() ([]phases.Holder, error) {
 			continue
 		}
 		for _, x := range p.proxies() {
-			h := phases.Holder{Namespace: p.Namespace, Name: p.Name, Roots: x.Roots}
+			h := phases.LinkerdTrust{Namespace: p.Namespace, Name: p.Name, Roots: x.Roots}
 			if x.Roots == nil {
 				if x.Started.IsZero() { // it reads the ConfigMap when it starts, which may be just now
 					x.Started = now

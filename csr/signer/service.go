@@ -20,7 +20,7 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// Authority supplies the issuers. *authority.Manager implements it.
+// Authority supplies the issuers. *authority.Signing implements it.
 type Authority interface {
 	Issuers() (*authority.Pair, error)
 	IsLeader() bool

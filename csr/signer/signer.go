@@ -112,7 +112,7 @@ func (s *Signer) sign(ctx context.Context, o issueRequest) (*Signed, *Refusal) {
 	var id trust.ID
 	var err error
 	// Choose the issuer, and count the call as in progress, so that a rotation waits for it.
-	shared := evidence.Enter(s.config.Agents.Ledger(), func() (*csr.Chains, *evidence.Calls) {
+	shared := evidence.Enter(s.config.Agents.Ledger().InFlight, func() (*csr.Chains, *evidence.Calls) {
 		var issuer *ca.Issuer
 		issuer, id, err = s.issuerFor(o)
 		if err != nil {
@@ -162,7 +162,7 @@ type silentClient struct {
 
 // Record implements signing.Recipient.
 func (c silentClient) Record(_ context.Context, ledger *evidence.Ledger, cert *ca.Certificate) {
-	ledger.ToClient(c.client, c.chains.Leaf(cert))
+	ledger.Recorder.ToClient(c.client, c.chains.Leaf(cert))
 }
 
 // issuerFor returns the issuer for a request, and the identity in that issuer's trust domain. An error that wraps

@@ -36,7 +36,7 @@ type Config struct {
 	Teams       Teams // optional
 }
 
-// Authority has the active issuer, whose name constraints limit registrations. *authority.Manager implements it.
+// Authority has the active issuer, whose name constraints limit registrations. *authority.Signing implements it.
 type Authority interface {
 	Issuer() (*ca.Issuer, error)
 }

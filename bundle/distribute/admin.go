@@ -185,7 +185,8 @@ func (a *Admin) ListRevocations(
 	all, have := a.countAgents()
 	resp := &chanceryv1.ListRevocationsResponse{
 		Agents: uint32(all), Acknowledged: uint32(have), NotEnforcing: a.notEnforcing(), Published: published,
-		MissingLogs: slices.Concat(s.MissingLogs, published.Gaps, a.clusters.downstreamGaps()), Unconfirmed: a.replicas.unconfirmed(),
+		MissingLogs: slices.Concat(s.MissingLogs, published.Gaps, a.clusters.downstreamGaps()),
+		Unconfirmed: a.replicas.unconfirmed(),
 	}
 	if len(s.Revocations) > 0 {
 		resp.MissingLogs = append(resp.MissingLogs, a.clusters.abandonedGaps()...)

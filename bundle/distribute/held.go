@@ -35,60 +35,6 @@ const (
 		"and reload the servers" + seeSeveralCAs
 )
 
-// newestHeld returns the time of the newest held revocation, or zero.
-func newestHeld(s *document.DomainState) (newest time.Time) {
-	for i := range s.Revocations {
-		if r := &s.Revocations[i]; r.Held() {
-			newest = clock.Later(newest, r.Time)
-		}
-	}
-	return newest
-}
-
-// hasEntry reports whether a CRL has an entry whose time matches. An entry has the time of the revocation that caused
-// it, in whole seconds, and so identifies that revocation.
-func hasEntry(crls [][]byte, matches func(time.Time) bool) bool {
-	return slices.ContainsFunc(crls, func(der []byte) bool {
-		l, err := x509.ParseRevocationList(der)
-		return err == nil && slices.ContainsFunc(l.RevokedCertificateEntries, func(e x509.RevocationListEntry) bool {
-			return matches(e.RevocationTime)
-		})
-	})
-}
-
-// listsUnheld reports whether this CA's own CRLs list a revocation that is not held.
-func listsUnheld(s *document.DomainState, own siblings.Lists) bool {
-	times := map[int64]bool{}
-	for i := range s.Revocations {
-		if r := &s.Revocations[i]; !r.Held() {
-			times[r.Time.Unix()] = true
-		}
-	}
-	return len(times) > 0 && hasEntry(own.CRLs, func(t time.Time) bool { return times[t.Unix()] })
-}
-
-// onlyHeld reports whether all entries of a parent's CRLs come from held revocations. all is own followed by the CRLs
-// of the clusters. The document lacks a cluster's own revocations. So unless a cluster reports that it holds back, an
-// entry that is newer than every held revocation counts as not held.
-func onlyHeld(s *document.DomainState, own, all siblings.Lists) bool {
-	held := map[string]bool{}
-	for _, x := range s.Downstream {
-		for _, c := range x.CRLs {
-			if c.Entries > 0 && x.Report != nil && strings.HasPrefix(x.Report.Unenforced, heldAtCluster) {
-				held[string(c.CRL)] = true
-			}
-		}
-	}
-	others := collect.Filter(all.CRLs[len(own.CRLs):], func(der []byte) bool { return !held[string(der)] })
-	newest := newestHeld(s)
-	return (!newest.IsZero() || len(held) > 0) && !listsUnheld(s, own) && !hasEntry(others, newest.Before)
-}
-
-// parentHolds reports whether this CA follows a parent that withholds CRLs only because other CAs are undeclared.
-func parentHolds(s *document.DomainState) bool {
-	return s.Parent != nil && slices.Equal(s.Parent.Withheld, []string{undeclaredAtParent})
-}
-
 // heldCRLs tells whether the proxies' CRL is held back, and how to release it.
 type heldCRLs struct {
 	config  *Config
@@ -102,7 +48,8 @@ func (h heldCRLs) marksHeld() bool {
 	if s == nil {
 		// There is no selection yet. A needless mark is harmless, because it has an effect only while the selection is
 		// Undeclared.
-		return topologyOf(h.config, time.Now()).ExternalRoot && (h.config.state().Parent == nil || parentHolds(h.config.state()))
+		state := h.config.state()
+		return topologyOf(h.config, time.Now()).ExternalRoot && (state.Parent == nil || parentHolds(state))
 	}
 	return s.Undeclared && len(s.CRLs) == 0
 }
@@ -165,4 +112,58 @@ func (h heldCRLs) heldBack() string {
 // HeldAdviceAtInit is Monitor.HeldAdvice for a new CA that has an external root, no parent to follow and no siblings.
 func HeldAdviceAtInit() string {
 	return undeclaredAdvice + fmt.Sprintf(declareSiblings, "server's") + "."
+}
+
+// newestHeld returns the time of the newest held revocation, or zero.
+func newestHeld(s *document.DomainState) (newest time.Time) {
+	for i := range s.Revocations {
+		if r := &s.Revocations[i]; r.Held() {
+			newest = clock.Later(newest, r.Time)
+		}
+	}
+	return newest
+}
+
+// hasEntry reports whether a CRL has an entry whose time matches. An entry has the time of the revocation that caused
+// it, in whole seconds, and so identifies that revocation.
+func hasEntry(crls [][]byte, matches func(time.Time) bool) bool {
+	return slices.ContainsFunc(crls, func(der []byte) bool {
+		l, err := x509.ParseRevocationList(der)
+		return err == nil && slices.ContainsFunc(l.RevokedCertificateEntries, func(e x509.RevocationListEntry) bool {
+			return matches(e.RevocationTime)
+		})
+	})
+}
+
+// listsUnheld reports whether this CA's own CRLs list a revocation that is not held.
+func listsUnheld(s *document.DomainState, own siblings.Lists) bool {
+	times := map[int64]bool{}
+	for i := range s.Revocations {
+		if r := &s.Revocations[i]; !r.Held() {
+			times[r.Time.Unix()] = true
+		}
+	}
+	return len(times) > 0 && hasEntry(own.CRLs, func(t time.Time) bool { return times[t.Unix()] })
+}
+
+// onlyHeld reports whether all entries of a parent's CRLs come from held revocations. all is own followed by the CRLs
+// of the clusters. The document lacks a cluster's own revocations. So unless a cluster reports that it holds back, an
+// entry that is newer than every held revocation counts as not held.
+func onlyHeld(s *document.DomainState, own, all siblings.Lists) bool {
+	held := map[string]bool{}
+	for _, x := range s.Downstream {
+		for _, c := range x.CRLs {
+			if c.Entries > 0 && x.Report != nil && strings.HasPrefix(x.Report.Unenforced, heldAtCluster) {
+				held[string(c.CRL)] = true
+			}
+		}
+	}
+	others := collect.Filter(all.CRLs[len(own.CRLs):], func(der []byte) bool { return !held[string(der)] })
+	newest := newestHeld(s)
+	return (!newest.IsZero() || len(held) > 0) && !listsUnheld(s, own) && !hasEntry(others, newest.Before)
+}
+
+// parentHolds reports whether this CA follows a parent that withholds CRLs only because other CAs are undeclared.
+func parentHolds(s *document.DomainState) bool {
+	return s.Parent != nil && slices.Equal(s.Parent.Withheld, []string{undeclaredAtParent})
 }

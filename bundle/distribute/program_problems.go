@@ -51,5 +51,6 @@ func (m *Monitor) ProgramProblems(rootsOverdue time.Duration) []health.Finding {
 			"do not get their SVIDs", slices.Concat(unserved, undelivered)...),
 		health.List("agent.undelivered", health.Critical, "some agents", "have lost their sockets", sockets...),
 		health.Warn("agent.disk", "some agents", "cannot use their disks", disks...),
-		health.List("", health.Unknown, "", "whether some programs have the newest roots", m.ledger.Programs.Untested()...))
+		health.List("", health.Unknown, "", "whether some programs have the newest roots",
+			m.ledger.Programs.Untested()...))
 }

@@ -25,7 +25,8 @@ func topologyOf(c *Config, now time.Time) (t siblings.Topology) {
 		t.ExternalRoot = t.ExternalRoot || (a.Kind == document.KindRoot && !a.HasKey())
 	}
 	for _, b := range state.DownstreamIssuers {
-		if now.Before(b.Until) && state.Authorities.Get(document.KindRoot, b.Root) != nil && !slices.Contains(t.Downstream, b.To) {
+		trusted := state.Authorities.Get(document.KindRoot, b.Root) != nil
+		if now.Before(b.Until) && trusted && !slices.Contains(t.Downstream, b.To) {
 			t.Downstream = append(t.Downstream, b.To)
 		}
 	}

@@ -184,7 +184,7 @@ func (s *sender) newIssuerTime() time.Time {
 	return s.newIssuer
 }
 
-// unsigned reports whether the roots were sent without a signature, although the CA has a bundle key.
+// unsigned reports whether the roots were sent without a signature, although source has a bundle key.
 func (s *sender) unsigned(source *BundleSource) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -18,8 +18,8 @@ type Config struct {
 	Policies PolicySource
 	// Mesh holds the encoded destinations. If it is nil, agents are sent none.
 	Mesh *meshtable.Table
-	// ClusterMesh returns the table for a cluster's agents, or for the machines that its WorkloadEntries describe. It may
-	// be Mesh. For a machine it may be nil, and is then requested again. Optional; without it all agents get Mesh.
+	// ClusterMesh returns the table for a cluster's agents, or for the machines that its WorkloadEntries describe. It
+	// may be Mesh. For a machine it may be nil, and is then requested again. Without it, all agents get Mesh.
 	ClusterMesh func(cluster string, machine bool) *meshtable.Table
 	Logger      *slog.Logger // nil for none
 	Metrics     prometheus.Registerer

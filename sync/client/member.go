@@ -112,12 +112,13 @@ func (c *Client) renewByCertificate(
 	if err != nil {
 		return nil, nil, err
 	}
-	err = c.failover.askAll(c.credentials.withCluster(ctx), r.Current, func(ctx context.Context, conn *grpc.ClientConn, t attempt) error {
+	do := func(ctx context.Context, conn *grpc.ClientConn, t attempt) error {
 		resp, err := c.send(ctx, conn, t, &chanceryv1.IssueRequest{Requests: []*chanceryv1.CertificateRequest{req}})
 		if err == nil {
 			chain, bundle, err = c.bundles.takeResult(resp, 0)
 		}
 		return err
-	})
+	}
+	err = c.failover.askAll(c.credentials.withCluster(ctx), r.Current, do)
 	return chain, bundle, err
 }

@@ -28,7 +28,7 @@ type receiver struct {
 	cancel    context.CancelCauseFunc
 
 	reports, amendments *rate.Limiter // for full requests, and for amendments
-	pace                *rate.Limiter // reports or amendments, by the kind of the last message; the next read waits for it
+	pace                *rate.Limiter // the one for the last message; the next read waits for it
 	admitted            bool          // the first request has passed Refusals.admit
 	seenMark            uint64        // the highest version of this stream's marks that was checked
 	journaled           uint64        // the last ConsumersState.unrecorded that was answered

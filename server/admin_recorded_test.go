@@ -61,7 +61,7 @@ func TestAnIdleViewerHoldsNoRotationAndReturns(t *testing.T) {
 	must(0, os.Remove(filepath.Join(string(unpinnedDir), "bundle.pem.pin")))
 	revoked, revokedDir := s.create(victor)
 	leaf, _, _ := revokedDir.Prepare()
-	must(s.authority.Revoker.Revoke(t.Context(), document.Revocation{
+	must(s.state.authority.Revoker.Revoke(t.Context(), document.Revocation{
 		Predicate: document.Predicate{Serial: fmt.Sprintf("%x", leaf.SerialNumber.Bytes())}, Time: time.Now(),
 	}))
 	must(chanceryv1.NewAdminClient(s.socket()).StartRotation(t.Context(),
@@ -71,7 +71,7 @@ func TestAnIdleViewerHoldsNoRotationAndReturns(t *testing.T) {
 	if me, err := s.whoIs(idle); err != nil || me != "spiffe://new.example/admin/victor viewer" {
 		t.Errorf("the viewer is %q: %v", me, err)
 	}
-	if leaf, _, _ := dir.Prepare(); leaf.CheckSignatureFrom(s.authority.Signing.InUse().Certificate()) != nil {
+	if leaf, _, _ := dir.Prepare(); leaf.CheckSignatureFrom(s.state.authority.Signing.InUse().Certificate()) != nil {
 		t.Error("the viewer's directory was not updated")
 	}
 	if _, err := s.whoIs(unpinned); err == nil || !strings.Contains(err.Error(), "cannot trust the server") {
@@ -96,7 +96,7 @@ func TestOnlyAnUnrecordedAdminHoldsARotation(t *testing.T) {
 			if me, err := s.whoIs(absent); err != nil || me != id+" admin" {
 				t.Fatalf("the admin is %q: %v", me, err)
 			}
-			if leaf, _, _ := dir.Prepare(); leaf.CheckSignatureFrom(s.authority.Signing.InUse().Certificate()) != nil {
+			if leaf, _, _ := dir.Prepare(); leaf.CheckSignatureFrom(s.state.authority.Signing.InUse().Certificate()) != nil {
 				t.Error("the admin's directory was not updated")
 			}
 
@@ -124,7 +124,7 @@ func TestOnlyRecordedKeysOutlastACompromise(t *testing.T) {
 	// access until the issuer is tainted.
 	signed := s.valid(alice)
 	derived := s.issueOver(s.dial(signed))
-	issuer := must(s.authority.Signing.Issuers()).First
+	issuer := must(s.state.authority.Signing.Issuers()).First
 	copied := &tls.Certificate{PrivateKey: colleague.PrivateKey, Certificate: [][]byte{
 		must(x509.CreateCertificate(rand.Reader, &x509.Certificate{URIs: first.URIs, NotAfter: first.NotAfter},
 			issuer.Certificate(), must(x509.ParseCertificate(colleague.Certificate[0])).PublicKey, issuer.Key)),
@@ -146,18 +146,18 @@ func TestOnlyRecordedKeysOutlastACompromise(t *testing.T) {
 	}
 	check(remote.ReasonTainted, alice) // the derived certificate blocks the next phase
 	s.await("the successor exists", func() bool {
-		return s.authority.Document().Rotating(s.settings.domain).ToIssuer != ""
+		return s.state.authority.Document().Rotating(s.state.settings.Storage.domain).ToIssuer != ""
 	})
 	must(admin.ChangeRotation(ctx, &chanceryv1.ChangeRotationRequest{Change: "retire", Because: "a test"}))
 	s.await("the server and the directory have the new issuer", func() bool {
 		s.wantCaller(own, alice+" admin")
 		leaf, _, _ := dir.Prepare()
 		return leaf.CheckSignatureFrom(issuer.Certificate()) != nil &&
-			s.own().Leaf().CheckSignatureFrom(issuer.Certificate()) != nil
+			s.state.own().Leaf().CheckSignatureFrom(issuer.Certificate()) != nil
 	})
 	check(remote.ReasonUntrusted, "")
 	leaf, _, _ := dir.Prepare()
-	if recorded, _ := s.authority.Document().Of(s.settings.domain).AdminCertificates.Find(s.authority.Document().Of(s.settings.domain).Revocations, leaf); !recorded ||
+	if recorded, _ := s.state.authority.Document().Of(s.state.settings.Storage.domain).AdminCertificates.Find(s.state.authority.Document().Of(s.state.settings.Storage.domain).Revocations, leaf); !recorded ||
 		!leaf.NotAfter.Equal(first.NotAfter) {
 		t.Errorf("the new certificate is recorded: %t, and expires at %s, not %s",
 			recorded, leaf.NotAfter, first.NotAfter)

@@ -54,7 +54,7 @@ func startRemote(t *testing.T, more string) remoteServer {
 	t.Cleanup(stop)
 	s := remoteServer{srv, t}
 	s.await("revocations are loaded", func() bool {
-		_, sure := srv.distributor.Revoked().Certificate(srv.own().Leaf())
+		_, sure := srv.distributor.Revoked().Certificate(srv.state.own().Leaf())
 		return sure
 	})
 	return s
@@ -72,7 +72,7 @@ func (s remoteServer) await(what string, done func() bool) {
 
 // svid signs a certificate for any identity without the server's knowledge.
 func (s remoteServer) svid(id string, notAfter time.Time) *tls.Certificate {
-	issuer := must(s.authority.Signing.Issuers()).First
+	issuer := must(s.state.authority.Signing.Issuers()).First
 	key := must(ca.GenerateKey(ca.P256))
 	der := must(x509.CreateCertificate(rand.Reader, &x509.Certificate{
 		URIs: []*url.URL{must(url.Parse(id))}, NotBefore: time.Now().Add(-time.Minute), NotAfter: notAfter,
@@ -84,7 +84,7 @@ func (s remoteServer) valid(id string) *tls.Certificate { return s.svid(id, time
 
 // dial connects over TLS with a certificate, which may be empty.
 func (s remoteServer) dial(cert *tls.Certificate) *grpc.ClientConn {
-	config := trust.ClientTLS(s.own().ID, s.own().Bundle.Of, nil)
+	config := trust.ClientTLS(s.state.own().ID, s.state.own().Bundle.Of, nil)
 	config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return cert, nil }
 	conn := must(grpc.NewClient(s.access.listener.Load().Addr().String(),
 		grpc.WithTransportCredentials(credentials.NewTLS(config))))
@@ -93,17 +93,17 @@ func (s remoteServer) dial(cert *tls.Certificate) *grpc.ClientConn {
 }
 
 func (s remoteServer) socket() *client.Conn {
-	conn := must(client.Dial(s.t.Context(), s.settings.AdminSocket()))
+	conn := must(client.Dial(s.t.Context(), s.state.settings.Storage.AdminSocket()))
 	s.t.Cleanup(func() { conn.Close() })
 	return conn
 }
 
 // audited returns the records so far, including those that were only queued.
 func (s remoteServer) audited(keep func(audit.Record) bool) (records []audit.Record) {
-	if err := s.log.Append(audit.Record{Event: audit.Started}); err != nil {
+	if err := s.state.log.Append(audit.Record{Event: audit.Started}); err != nil {
 		s.t.Fatal(err)
 	}
-	for line := range strings.Lines(string(must(os.ReadFile(s.settings.AuditLog)))) {
+	for line := range strings.Lines(string(must(os.ReadFile(s.state.settings.AuditLog)))) {
 		var r audit.Record
 		if json.Unmarshal([]byte(line), &r) == nil && keep(r) {
 			records = append(records, r)
@@ -153,7 +153,7 @@ func callEmpty(ctx context.Context, conn *grpc.ClientConn, method string) error 
 func TestD14EveryRPCForEveryRole(t *testing.T) {
 	s := startRemote(t, "jwt: {}\n")
 	var methods []string
-	for service, info := range access.NewServer(s.service()).GetServiceInfo() {
+	for service, info := range access.NewServer(s.adminAPI).GetServiceInfo() {
 		for _, m := range info.Methods {
 			methods = append(methods, "/"+service+"/"+m.Name)
 		}
@@ -163,13 +163,13 @@ func TestD14EveryRPCForEveryRole(t *testing.T) {
 		t.Fatalf("only %d RPCs are registered", len(methods))
 	}
 	s.await("the server has made its own changes", func() bool {
-		state := s.authority.Document().Of(s.settings.domain)
+		state := s.state.authority.Document().Of(s.state.settings.Storage.domain)
 		return state.JWTKeys.In(document.JWTActive) != nil && state.PublicBundleKey() != nil && state.LastCRL().Number > 0
 	})
 	// content leaves out what the server itself keeps changing: CRLs, acknowledgments and the lease.
 	content := func() string {
-		doc := s.authority.Document().Clone()
-		state := doc.Of(s.settings.domain)
+		doc := s.state.authority.Document().Clone()
+		state := doc.Of(s.state.settings.Storage.domain)
 		for i := range state.Authorities {
 			state.Authorities[i].CRL = nil
 		}
@@ -243,13 +243,13 @@ func TestD14CredentialsAreCheckedOnEveryCall(t *testing.T) {
 	conn := s.dial(cert)
 	s.wantCaller(conn, alice+" admin")
 	serial := fmt.Sprintf("%x", must(x509.ParseCertificate(cert.Certificate[0])).SerialNumber.Bytes())
-	must(s.authority.Revoker.Revoke(ctx, document.Revocation{Predicate: document.Predicate{Serial: serial}, Time: time.Now()}))
+	must(s.state.authority.Revoker.Revoke(ctx, document.Revocation{Predicate: document.Predicate{Serial: serial}, Time: time.Now()}))
 	s.await("the serial is revoked", func() bool { _, err := whoAmI(ctx, conn); return err != nil })
 	s.wantRefused(conn, remote.ReasonRevoked, alice)
 
 	conn = s.dial(s.valid(victor))
 	s.wantCaller(conn, victor+" viewer")
-	must(s.authority.Revoker.Revoke(ctx, document.Revocation{Predicate: document.Predicate{SPIFFEID: victor}, Time: time.Now()}))
+	must(s.state.authority.Revoker.Revoke(ctx, document.Revocation{Predicate: document.Predicate{SPIFFEID: victor}, Time: time.Now()}))
 	s.await("the identity is revoked", func() bool { _, err := whoAmI(ctx, conn); return err != nil })
 	s.wantRefused(conn, remote.ReasonRevoked, victor)
 
@@ -384,7 +384,7 @@ func TestClientVerifiesTheServer(t *testing.T) {
 		t.Fatalf("got %d connections and %v", len(all), err)
 	}
 	all[0].Close()
-	err = client.WithConn(ctx, "tls://"+s.listener.Addr().String(), time.Minute,
+	err = client.WithConn(ctx, "tls://"+s.listeners.issuance.Addr().String(), time.Minute,
 		func(ctx context.Context, conn *grpc.ClientConn) error { _, err := whoAmI(ctx, conn); return err })
 	if err == nil || !strings.Contains(err.Error(), "adminListen") {
 		t.Errorf("with the main listener: %v", err)

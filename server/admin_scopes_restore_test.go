@@ -34,7 +34,7 @@ func TestAScopedAdminCannotLiftAnAdminsRevocation(t *testing.T) {
 				t.Errorf("%s: the team's restore returned %v", name, err)
 			}
 			// A replica that had not yet seen the admin's revocation gets as far as the transaction.
-			err = s.authority.Revoker.Restore(t.Context(), document.ScopedActor(sam), must(trust.ParseID(id)), time.Now())
+			err = s.state.authority.Revoker.Restore(t.Context(), document.ScopedActor(sam), must(trust.ParseID(id)), time.Now())
 			if err == nil || !s.distributor.Revoked().Identity(id) {
 				t.Errorf("%s: the transaction returned %v", name, err)
 			}

@@ -36,7 +36,7 @@ type rpc struct {
 }
 
 func (w *teamWorld) rpcs() (all []rpc) {
-	for service, info := range access.NewServer(w.service()).GetServiceInfo() {
+	for service, info := range access.NewServer(w.adminAPI).GetServiceInfo() {
 		d := must(protoregistry.GlobalFiles.FindDescriptorByName(protoreflect.FullName(service)))
 		for _, m := range info.Methods {
 			method := d.(protoreflect.ServiceDescriptor).Methods().ByName(protoreflect.Name(m.Name))
@@ -70,7 +70,7 @@ func TestD14ScopedAdminStaysInItsScope(t *testing.T) {
 	g := requests{rand.New(rand.NewPCG(seed, 0)), w}
 	all := w.rpcs()
 	w.await("the server has made its own changes", func() bool {
-		return w.authority.Document().Of(w.settings.domain).PublicBundleKey() != nil
+		return w.state.authority.Document().Of(w.state.settings.Storage.domain).PublicBundleKey() != nil
 	})
 	succeeded := map[string]int{}
 	rest := w.rest()
@@ -139,8 +139,8 @@ func mintedForOthers(response proto.Message) []string {
 
 // rest returns what no scoped admin may change in the document.
 func (w *teamWorld) rest() string {
-	doc := w.authority.Document().Clone()
-	state := doc.Of(w.settings.domain)
+	doc := w.state.authority.Document().Clone()
+	state := doc.Of(w.state.settings.Storage.domain)
 	state.Revocations = nil
 	state.CRL = nil
 	state.CRLNumber = 0
@@ -151,7 +151,7 @@ func (w *teamWorld) rest() string {
 }
 
 func (w *teamWorld) revocations() []document.Revocation {
-	return w.authority.Document().Clone().Revocations(w.settings.domain)
+	return w.state.authority.Document().Clone().Revocations(w.state.settings.Storage.domain)
 }
 
 // shared reports whether a machine with this name and group gets, or takes the place of, an identity of others.
@@ -213,7 +213,7 @@ func (w *teamWorld) blocks(before []document.Revocation) (problems []string) {
 		for _, leaf := range w.leaves {
 			own = own || (r.Serial == fmt.Sprintf("%x", leaf.SerialNumber.Bytes()) && teamPath(leaf.URIs[0].Path))
 		}
-		for _, m := range rows.Machines.Find(w.rows) {
+		for _, m := range rows.Machines.Find(w.state.rows) {
 			if stopped := m.Value.Path == path || m.Name == r.Node; stopped && shared(entries, m.Name, m.Value.Group) {
 				own = false
 			}
@@ -315,10 +315,10 @@ func TestViewerWithAScopeReadsAllAndChangesItsOwn(t *testing.T) {
 func TestOneScopeCannotUseUpTheRevocations(t *testing.T) {
 	t.Parallel()
 	s := startRemote(t, teamScopes)
-	must(0, s.authority.Replica.Change(t.Context(), func(next *document.Document) error {
+	must(0, s.state.authority.Replica.Change(t.Context(), func(next *document.Document) error {
 		for i := range 500 {
 			id := document.Predicate{SPIFFEID: fmt.Sprint(local, "/team/", i)}
-			must(next.Revoke(s.settings.domain, document.Revocation{Predicate: id, Time: time.Now()}, time.Now()))
+			must(next.Revoke(s.state.settings.Storage.domain, document.Revocation{Predicate: id, Time: time.Now()}, time.Now()))
 		}
 		return nil
 	}))
@@ -341,7 +341,7 @@ func TestScopesExcludePrivilegedIdentities(t *testing.T) {
 		"/admins": "admins", "/viewers": "viewers", "/ns/ca": "issuers", "/ns/agents": "nodeAgents",
 	} {
 		s.Scopes = []scope.Config{{Name: "team", IDPaths: []string{path}}}
-		if err := s.parseScopes(); !strings.Contains(fmt.Sprint(err), "listed in "+key) {
+		if _, err := parseAdmins(&s.Config, nil); !strings.Contains(fmt.Sprint(err), "listed in "+key) {
 			t.Errorf("a scope with %s: %v", path, err)
 		}
 	}
@@ -351,7 +351,7 @@ func TestStoredAmbiguousIDsAreAFinding(t *testing.T) {
 	t.Parallel()
 	w := startRemote(t, teamScopes+"- {name: east, idPaths: [/east/ns/shop]}\n")
 	put := func(change func(*rows.Tx)) string {
-		must(0, w.rows.Change(t.Context(), func(tx *rows.Tx) error { change(tx); return nil }))
+		must(0, w.state.rows.Change(t.Context(), func(tx *rows.Tx) error { change(tx); return nil }))
 		for _, p := range must(w.report.Status("test")).GetProblems() {
 			if p.GetId() == "identity.ambiguous" {
 				return p.GetText()
@@ -387,19 +387,3 @@ func TestStoredAmbiguousIDsAreAFinding(t *testing.T) {
 	}
 }
 
-func TestScopedAdminSeesItsOwnCallsAndPolicies(t *testing.T) {
-	t.Parallel()
-	w := startTeams(t)
-	conn := w.dial(w.valid(sam))
-	q := &adminv1.DescribeCallRequest{PodNamespace: "team", Pod: "web", ServiceNamespace: "team", Service: "db"}
-	w.await("the call has its policies, and only the team's revocations", func() bool {
-		r, _ := adminv1.NewTrafficClient(conn).DescribeCall(t.Context(), q)
-		facts := string(r.GetFacts())
-		return strings.Contains(facts, `"authorizations"`) && strings.Contains(facts, "/team/stray") &&
-			!strings.Contains(facts, "team2") && strings.Contains(facts, `"scoped":true`)
-	})
-	list := must(chanceryv1.NewAdminClient(conn).ListPolicies(t.Context(), &chanceryv1.ListPoliciesRequest{WantCohorts: true}))
-	if len(list.GetPolicies()) != 3 || leaks(q, list, nil) != nil {
-		t.Errorf("got %v", list)
-	}
-}

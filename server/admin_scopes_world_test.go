@@ -60,7 +60,6 @@ var (
 		[]string{"team.example.org", "*.team.example.org"},
 		[]string{"*.example.org", "myteam.example.org", "team.example.org.net"},
 	}
-	teamNamespaces  = pool{[]string{"team"}, []string{"team2"}}
 	teamCommonNames = pool{[]string{"", "team_app"}, []string{"team2", "team_app.example.net", "postgres"}}
 )
 
@@ -93,18 +92,15 @@ type teamWorld struct {
 }
 
 func startTeams(t *testing.T) *teamWorld {
-	file := filepath.Join(t.TempDir(), "mesh.yaml")
-	must(0, os.WriteFile(file, []byte(teamObjects("team", "web", 1, 1)+teamObjects("team", "db", 2, 2)+
-		teamObjects("team2", "secret", 3, 3)+teamObjects("team", "stray", 4, 3)), 0o600))
-	w := &teamWorld{remoteServer: startRemote(t, teamScopes+fmt.Sprintf("mesh: {files: [%q]}\npolicy: {files: [%[1]q]}\n", file))}
+	w := &teamWorld{remoteServer: startRemote(t, teamScopes)}
 	w.populate()
 	key := must(ca.GenerateKey(ca.P256))
-	issuer := must(w.authority.Signing.Issuer())
+	issuer := must(w.state.authority.Signing.Issuer())
 	for _, c := range [][2]string{
 		{"/team/web", "team-1"}, {"/team/db", "team-2"}, {"/team/db", "team2-secret"}, {"/team2/web", "team2-1"},
 		{"/team2/secret", "team-former"}, {"/team2/secret", "team-lent"}, {"/admin/alice", ""},
 	} {
-		token := must(issuer.Prepare(w.settings.profile.ForMachines(), ca.Request{
+		token := must(issuer.Prepare(w.state.settings.profile.ForMachines(), ca.Request{
 			ID: must(trust.ParseID(local + c[0])), PublicKey: key.Public(),
 			Requester:   audit.Requester{Cluster: csr.MachineCluster, Node: c[1]},
 			Attestation: &ca.Attestation{Cluster: csr.MachineCluster, Node: c[1], Time: time.Now()},
@@ -129,27 +125,11 @@ func startTeams(t *testing.T) *teamWorld {
 	return w
 }
 
-// teamObjects returns a pod, a Service and a policy. The Service's endpoint may be the address of another pod.
-func teamObjects(namespace, name string, address, endpoint int) string {
-	return fmt.Sprintf(`{apiVersion: v1, kind: Pod, spec: {serviceAccountName: %[2]s, containers: [{name: a, image: a}]},
- metadata: {name: %[2]s, namespace: %[1]s, labels: {security.istio.io/tlsMode: istio}}, status: {podIP: 10.1.0.%[3]d}}
----
-{apiVersion: v1, kind: Service, metadata: {name: %[2]s, namespace: %[1]s},
- spec: {clusterIP: 10.96.0.%[3]d, ports: [{name: http, port: 80}]}}
----
-{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, addressType: IPv4, ports: [{name: http, port: 80}],
- metadata: {name: %[2]s, namespace: %[1]s, labels: {kubernetes.io/service-name: %[2]s}},
- endpoints: [{addresses: [10.1.0.%[4]d], targetRef: {kind: Pod, name: %[2]s}}]}
----
-{apiVersion: security.istio.io/v1, kind: AuthorizationPolicy, metadata: {name: %[2]s, namespace: %[1]s}, spec: {}}
----
-`, namespace, name, address, endpoint)
-}
 
 // populate stores the entries, and puts back those that a test has removed.
 func (w *teamWorld) populate() {
 	now := time.Now().UTC().Truncate(time.Second)
-	must(0, w.rows.Change(w.t.Context(), func(tx *rows.Tx) error {
+	must(0, w.state.rows.Change(w.t.Context(), func(tx *rows.Tx) error {
 		for name, m := range map[string]document.Machine{
 			"team-1": {Path: "/machine/team-1", Group: "team"}, "team-2": {Path: "/team/host", Group: "team-mixed"},
 			"team-ci":   {Path: "/team/host", Method: "ci", Subject: "repository"},
@@ -195,10 +175,10 @@ func (w *teamWorld) populate() {
 // entries returns every entry by its kind and name.
 func (w *teamWorld) entries() map[[2]string]any {
 	all := map[[2]string]any{}
-	addEntries(all, "machine", rows.Machines.Find(w.rows))
-	addEntries(all, "token", rows.JoinTokens.Find(w.rows))
-	addEntries(all, "eviction", rows.Evictions.Find(w.rows))
-	addEntries(all, "registration", rows.Registrations.Find(w.rows))
+	addEntries(all, "machine", rows.Machines.Find(w.state.rows))
+	addEntries(all, "token", rows.JoinTokens.Find(w.state.rows))
+	addEntries(all, "eviction", rows.Evictions.Find(w.state.rows))
+	addEntries(all, "registration", rows.Registrations.Find(w.state.rows))
 	return all
 }
 
@@ -286,16 +266,8 @@ func (g requests) text(message, field string) string {
 	case field == "id" && message == "DeleteJoinTokenRequest":
 		return fmt.Sprintf("%012x", g.IntN(4))
 	case field == "id":
-		all := rows.Registrations.Find(g.w.rows)
+		all := rows.Registrations.Find(g.w.state.rows)
 		return all[g.IntN(len(all))].Name
-	case message == "DescribeCallRequest":
-		return map[string]string{
-			"pod_namespace": g.from(teamNamespaces), "pod": "web", "service_namespace": g.from(teamNamespaces),
-			"service": g.oneOf("web", "db", "stray", ""),
-			"host":    g.oneOf("", "", "example.org", "10.1.0.3", "10.96.0.3", "10.96.0.2"),
-		}[field]
-	case message == "ListPoliciesRequest" && field == "namespace":
-		return g.oneOf("", g.from(teamNamespaces))
 	case strings.HasPrefix(message, "List") && g.IntN(2) == 0:
 		return ""
 	}

@@ -31,7 +31,7 @@ import (
 func TestD14AdminSocket(t *testing.T) {
 	dir := t.TempDir()
 	text := strings.Replace(minimal, "state/state.db", "state.db", 1) + "issuanceLog: ''\n"
-	s, err := parseConfig([]byte(text), filepath.Join(dir, "server.yaml"))
+	s, err := parseConfig([]byte(text), filepath.Join(dir, "server.yaml"), nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -53,7 +53,7 @@ func TestD14AdminSocket(t *testing.T) {
 	}
 	defer log.Close()
 	a, err := authority.Open(t.Context(), authority.Config{
-		Domain: s.domain, Store: st, Sealer: sealer, Log: log, Logger: discard, Profiles: []*ca.Profile{s.profile},
+		Domain: s.Storage.domain, Store: st, Sealer: sealer, Log: log, Logger: discard, Profiles: []*ca.Profile{s.profile},
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -76,16 +76,16 @@ func TestD14AdminSocket(t *testing.T) {
 
 	ctx, stop := context.WithCancel(t.Context())
 	ended := make(chan error, 1)
-	l, err := access.Listen(s.AdminSocket())
+	l, err := access.Listen(s.Storage.AdminSocket())
 	if err != nil {
 		t.Fatal(err)
 	}
 	go func() { ended <- access.Serve(ctx, l, admin) }()
-	if info, err := os.Stat(s.AdminSocket()); err != nil || info.Mode().Perm() != 0o600 {
+	if info, err := os.Stat(s.Storage.AdminSocket()); err != nil || info.Mode().Perm() != 0o600 {
 		t.Errorf("the socket has mode %v (%v), want 0600", info.Mode(), err)
 	}
 	var resp *chanceryv1.GetAuthoritiesResponse
-	err = s.EitherWay(t.Context(), func() error { return store.ErrLocked }, func(ctx context.Context, c chanceryv1.AdminClient) (err error) {
+	err = Target{Settings: s}.EitherWay(t.Context(), func() error { return store.ErrLocked }, func(ctx context.Context, c chanceryv1.AdminClient) (err error) {
 		resp, err = c.GetAuthorities(ctx, &chanceryv1.GetAuthoritiesRequest{})
 		return err
 	})

@@ -25,7 +25,7 @@ func (c *Config) adoptedFiles() *IssuerConfig {
 
 // crlFile returns where the directory of an adopted CA may have the CRLs of its mesh, or "".
 func (c *Config) crlFile() string {
-	p := pluggedFiles(c.adoptedFiles())
+	p := pluggedIn(c.adoptedFiles())
 	if p == nil {
 		return ""
 	}
@@ -35,7 +35,7 @@ func (c *Config) crlFile() string {
 // checkCRLFile returns an error if a new CA would not enforce the revocations in that file. It ignores faults of the
 // other files, which the adoption reports.
 func (c *Config) checkCRLFile(td trust.Domain) error {
-	p := pluggedFiles(c.adoptedFiles())
+	p := pluggedIn(c.adoptedFiles())
 	if p == nil {
 		return nil
 	}

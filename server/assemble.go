@@ -129,14 +129,16 @@ func (s *Server) assembleRotation() *migrationChecks {
 	})
 	s.rotations = adminapi.OpenRotations(adminapi.RotationsConfig{
 		Manager: s.rotation, ActorOf: access.ActorOf, RecordRead: state.reads.Record,
-		StatusRecords: state.statusRecords, ExternalRoot: state.hasExternalRoot,
-		// What a rotation of the root needs from siblings, and from the federated peers of this CA and of its clusters.
-		Elsewhere: func(compromised bool) []string {
-			return slices.Concat(s.distributor.Siblings().RotationNotes(), s.federation.RotationNotes(compromised),
-				s.downstream.RotationNotes(compromised))
-		},
+		StatusRecords: state.statusRecords, ExternalRoot: state.hasExternalRoot, Elsewhere: s.otherCANotes,
 	})
 	return migration
+}
+
+// otherCANotes says what a rotation of the root needs from siblings, and from the federated peers of this CA and
+// of its clusters.
+func (s *Server) otherCANotes(compromised bool) []string {
+	return slices.Concat(s.distributor.Siblings().RotationNotes(), s.federation.RotationNotes(compromised),
+		s.downstream.RotationNotes(compromised))
 }
 
 // assembleInspection opens the services with which admins examine agents, pods, machines and their certificates.

@@ -46,20 +46,20 @@ func TestCutOffReplicaStopsOnceItIsBehind(t *testing.T) {
 		}
 		bIssues := func() error { return errors.Join(atB()) }
 		bRefuses := func() error {
-			if x, j := atB(); x == nil || j == nil || b.ready() == nil {
-				return fmt.Errorf("X.509: %v, JWT: %v, readiness: %v", x, j, b.ready())
+			if x, j := atB(); x == nil || j == nil || b.readiness.ready() == nil {
+				return fmt.Errorf("X.509: %v, JWT: %v, readiness: %v", x, j, b.readiness.ready())
 			}
 			return nil
 		}
 		route.Set(f)
 		time.Sleep(time.Minute)
-		version, _, mac := b.authority.HighWaterMark()
+		version, _, mac := b.state.authority.HighWaterMark()
 		b.distributor.Agents().ObserveHighWaterMark(t.Context(), &chanceryv1.DocumentMark{Version: version + 100, Mac: mac},
 			func() bool { return true })
 		time.Sleep(time.Minute)
 		m.Check(bIssues()) // neither the outage nor a forged mark stops it
 
-		must(a.authority.Revoker.Revoke(t.Context(), document.Revocation{
+		must(a.state.authority.Revoker.Revoke(t.Context(), document.Revocation{
 			Predicate: document.Predicate{SPIFFEID: "spiffe://cluster.local/ns/foo/sa/db"}, Time: time.Now(), Actor: "test",
 		}))
 		time.Sleep(time.Minute)
@@ -85,7 +85,7 @@ func TestCutOffReplicaStopsOnceItIsBehind(t *testing.T) {
 			t.Error("the call that brought the newer mark was served")
 		}
 		m.Publish()
-		m.Throughout(time.Now().Add(10*time.Minute), bRefuses, a.ready, m.podsWork, m.issues, m.signsJWTs)
+		m.Throughout(time.Now().Add(10*time.Minute), bRefuses, a.readiness.ready, m.podsWork, m.issues, m.signsJWTs)
 		route.Set(world.Working)
 		m.recovers(3 * time.Minute)
 		m.Check(bIssues())
@@ -111,7 +111,7 @@ func (m *testCA) behind(at int, want health.Severity) func() error {
 
 func (m *testCA) revokeAnotherID(at int) {
 	id := fmt.Sprint("spiffe://cluster.local/ns/foo/sa/db", time.Now().Unix())
-	must(m.servers[at].authority.Revoker.Revoke(m.T.Context(), document.Revocation{
+	must(m.servers[at].state.authority.Revoker.Revoke(m.T.Context(), document.Revocation{
 		Predicate: document.Predicate{SPIFFEID: id}, Time: time.Now(), Actor: "test",
 	}))
 }

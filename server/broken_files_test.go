@@ -61,11 +61,6 @@ var configuredFiles = map[string]configuredFile{
 	"bundleEndpoint.certificate": {"bundleEndpoint: {listen: ':8444', profile: https_web, certificate: FILE, key: KEY}", "cert", "bundle-endpoint."},
 	"bundleEndpoint.key":         {"bundleEndpoint: {listen: ':8444', profile: https_web, certificate: CERT, key: FILE}", "key", "bundle-endpoint."},
 
-	"policy.files":      {"policy: {files: [FILE]}", "yaml", "policy."},
-	"policy.meshConfig": {"policy: {files: [EMPTY], meshConfig: FILE}", "yaml", "policy."},
-	"mesh.files":        {"mesh: {files: [FILE]}", "yaml", "mesh."},
-	"policy.jwks.roots": {"policy: {files: [EMPTY], jwks: {roots: FILE}}", "cert", "file.invalid"},
-
 	"machines.methods.oidc.roots":       {oidcWith("roots: FILE"), "cert", "file.invalid"},
 	"machines.methods.oidc.keysFile":    {oidcWith("keysFile: FILE"), "jwks", "file.invalid"},
 	"machines.methods.x509.roots":       {methodWith("x509: {roots: FILE, claims: {subject.o: a}}"), "cert", "file.invalid"},
@@ -132,7 +127,7 @@ func fillStrings(v reflect.Value, key string, all map[string]reflect.Value) {
 	case reflect.Struct:
 		for f, field := range v.Fields() {
 			name, _, _ := strings.Cut(f.Tag.Get("json"), ",")
-			if f.IsExported() {
+			if f.IsExported() && name != "-" {
 				fillStrings(field, strings.TrimSuffix(key+"."+name, "."), all)
 			}
 		}
@@ -181,7 +176,7 @@ func (m *testCA) configureFile(f configuredFile) string {
 		Number: big.NewInt(1), ThisUpdate: time.Now(), NextUpdate: time.Now().Add(day),
 	}, ca.Cert, ca.Key))
 	content := map[string]string{
-		"cert": pkitest.PEM(ca), "key": pkitest.KeyPEM(ca.Key), "line": strings.Repeat("ab", 16), "yaml": "# nothing\n",
+		"cert": pkitest.PEM(ca), "key": pkitest.KeyPEM(ca.Key), "line": strings.Repeat("ab", 16), 
 		"hash": strings.Repeat("ab", 32) + " web\n", "jwks": string(tokentest.KeySet(m.T, "p256")),
 		"crl": string(pem.EncodeToMemory(&pem.Block{Type: "X509 CRL", Bytes: crl})),
 		"kubeconfig": "{apiVersion: v1, kind: Config, current-context: a, contexts: [{name: a, context: {cluster: a}}], " +
@@ -199,7 +194,7 @@ func (m *testCA) configureFile(f configuredFile) string {
 	r.Write(file, cmp.Or(content[f.valid], content["cert"]))
 	m.configure(strings.NewReplacer(
 		"FILE", r.Path("file"), "CERT", r.Write("cert", content["cert"]), "KEY", r.Write("key", content["key"]),
-		"EMPTY", r.Write("empty", content["yaml"]), "OWN", m.ClusterConfig(world.Cluster, ""),
+		"OWN", m.ClusterConfig(world.Cluster, ""),
 	).Replace(f.config))
 	return file
 }

@@ -22,7 +22,7 @@ import (
 func TestD6ServerTellsAnybodyOfItsRoots(t *testing.T) {
 	srv, stop := started(t, "")
 	defer stop()
-	conn, err := grpc.NewClient(srv.listener.Addr().String(), grpc.WithTransportCredentials(credentials.NewTLS(&tls.Config{InsecureSkipVerify: true})))
+	conn, err := grpc.NewClient(srv.listeners.issuance.Addr().String(), grpc.WithTransportCredentials(credentials.NewTLS(&tls.Config{InsecureSkipVerify: true})))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -31,7 +31,7 @@ func TestD6ServerTellsAnybodyOfItsRoots(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	public := srv.authority.Document().State(srv.settings.domain).PublicBundleKey()
+	public := srv.state.authority.Document().State(srv.state.settings.Storage.domain).PublicBundleKey()
 	if err := (trust.SignedBundle{Bundle: m.GetBundle(), Signature: m.GetSignature(), Key: m.GetKey()}).Verify(public); err != nil {
 		t.Error(err)
 	}
@@ -41,8 +41,8 @@ func TestD6ServerTellsAnybodyOfItsRoots(t *testing.T) {
 	}
 	at := time.Now().UTC().Truncate(time.Second)
 	var root string
-	if err := srv.authority.Change(t.Context(), func(next *document.Document) error {
-		active, err := next.Active(srv.settings.domain, document.KindRoot)
+	if err := srv.state.authority.Change(t.Context(), func(next *document.Document) error {
+		active, err := next.Active(srv.state.settings.Storage.domain, document.KindRoot)
 		if err == nil {
 			root = active.ID
 			active.Tainted = &at
@@ -63,7 +63,7 @@ func TestD6ServerTellsAnybodyOfItsRoots(t *testing.T) {
 			t.Errorf("%s: tainted %v", c.GetKind(), c.GetTainted())
 		}
 	}
-	resp, err := adminapi.DescribeAuthority(srv.authority.Document())
+	resp, err := adminapi.DescribeAuthority(srv.state.authority.Document())
 	if err != nil {
 		t.Fatal(err)
 	}

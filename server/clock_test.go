@@ -367,16 +367,16 @@ func TestJumpPrunesNothingEarly(t *testing.T) {
 		m := startAged(w, 1, false, "logs: {retention: 48h}")
 		s := m.servers[0]
 		soon := time.Now().UTC().Add(8 * time.Minute)
-		segment := s.settings.AuditLog + "." + soon.Add(-48*time.Hour).Format("20060102T150405.000Z") + ".zst"
+		segment := s.state.settings.AuditLog + "." + soon.Add(-48*time.Hour).Format("20060102T150405.000Z") + ".zst"
 		m.Check(os.WriteFile(segment, nil, 0o600))
 		token := strings.Repeat("a", 64)
-		m.Check(s.rows.Change(t.Context(), func(tx *rows.Tx) error {
+		m.Check(s.state.rows.Change(t.Context(), func(tx *rows.Tx) error {
 			rows.JoinTokens.Put(tx, token, &document.JoinToken{Expires: soon})
 			return nil
 		}))
 		revoke := func(serial string, until time.Time) {
 			m.Replicas[0].Do(func() {
-				must(s.authority.Revoker.Revoke(t.Context(), document.Revocation{
+				must(s.state.authority.Revoker.Revoke(t.Context(), document.Revocation{
 					Predicate: document.Predicate{Serial: serial}, Time: time.Now(), Until: &until, Actor: "test",
 				}))
 			})
@@ -386,7 +386,7 @@ func TestJumpPrunesNothingEarly(t *testing.T) {
 			revoke(serial, soon.Add(day))
 			_, err := os.Stat(segment)
 			log := err == nil
-			join := rows.JoinTokens.Get(s.rows, token) != nil
+			join := rows.JoinTokens.Get(s.state.rows, token) != nil
 			if revocation := m.state().Revocations[0].Serial == "01"; log != want || join != want || revocation != want {
 				t.Errorf("log segment %t, join token %t, revocation %t; want %t", log, join, revocation, want)
 			}
@@ -435,9 +435,9 @@ func (lateStore) Time(context.Context) (time.Time, error) {
 
 func TestPauseWhileReadingTheStoresClock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := &core{store: lateStore{}, clock: clock.NewMonitor()}
-		if s.readStoreClock(t.Context()); s.clock.MayLead() != nil {
-			t.Error(s.clock.MayLead())
+		s := &clockWatch{store: lateStore{}, monitor: clock.NewMonitor()}
+		if s.readStoreClock(t.Context()); s.monitor.MayLead() != nil {
+			t.Error(s.monitor.MayLead())
 		}
 	})
 }

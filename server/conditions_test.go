@@ -20,7 +20,7 @@ import (
 // A condition returns an error unless it holds. Tests pass conditions to Within, Throughout and Always.
 
 func (m *testCA) readyAt(i int) func() error {
-	return func() error { return m.on(i, m.servers[i].ready) }
+	return func() error { return m.on(i, m.servers[i].readiness.ready) }
 }
 
 // ready holds if all servers are ready.

@@ -29,7 +29,7 @@ clusters:
 
 // TestDocumentedDefaults checks the defaults that the comments of Config document.
 func TestDocumentedDefaults(t *testing.T) {
-	s, err := parseConfig([]byte(minimal), "/etc/chancery/server.yaml")
+	s, err := parseConfig([]byte(minimal), "/etc/chancery/server.yaml", nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -46,11 +46,11 @@ func TestDocumentedDefaults(t *testing.T) {
 		{"state.sealingKey", s.State.SealingKey, "/etc/chancery/state/state.key"},
 		{"state.replica", s.State.Replica, "server"},
 		{"state.dir", s.State.Dir, "/etc/chancery/state"},
-		{"state.mark", s.stateStore.MarkFile(), "/etc/chancery/state/state.mark"},
-		{"roots.pem", s.RootsFile(), "/etc/chancery/state/roots.pem"},
-		{"admin.sock", s.AdminSocket(), "/etc/chancery/state/admin.sock"},
+		{"state.mark", s.Storage.store.MarkFile(), "/etc/chancery/state/state.mark"},
+		{"roots.pem", s.Storage.RootsFile(), "/etc/chancery/state/roots.pem"},
+		{"admin.sock", s.Storage.AdminSocket(), "/etc/chancery/state/admin.sock"},
 		{"auditLog", s.AuditLog, "/etc/chancery/audit.jsonl"},
-		{"issuer", s.Issuer.plugged() == nil, true},
+		{"issuer", pluggedIn(s.Issuer) == nil, true},
 		{"jwksFile", s.Clusters[0].JWKSFile, "/etc/chancery/jwks.json"},
 		{"kubeconfig", s.Clusters[0].Kubeconfig, ""},
 		{"inCluster", s.Clusters[0].InCluster, false},
@@ -101,7 +101,7 @@ federation:
 - {trustDomain: b.example, url: "https://b.example/", profile: https_web, roots: web.pem}
 - {trustDomain: c.example, url: "https://c.example/", profile: https_spiffe, endpointID: "spiffe://c.example/server", bootstrap: c.json}
 bundleEndpoint: {listen: "0.0.0.0:8444", profile: https_web, certificate: e.pem, key: /etc/e.key, refreshHint: 10m}
-`), "/c/server.yaml")
+`), "/c/server.yaml", nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -111,7 +111,7 @@ bundleEndpoint: {listen: "0.0.0.0:8444", profile: https_web, certificate: e.pem,
 	if want := []netip.Addr{netip.MustParseAddr("10.0.0.1"), netip.MustParseAddr("fd00::1")}; !slices.Equal(s.ips, want) {
 		t.Errorf("IPs are %v, want %v", s.ips, want)
 	}
-	if p := s.Issuer.plugged(); p == nil || p.Dir != "/c/tls" {
+	if p := pluggedIn(s.Issuer); p == nil || p.Dir != "/c/tls" {
 		t.Errorf("issuer is %+v", p)
 	}
 	if s.State.SealingKey != "/c/key" || s.AddrFile != "/c/addr" || s.Clusters[0].Kubeconfig != "/c/kc" {
@@ -189,7 +189,7 @@ func TestConfigErrors(t *testing.T) {
 		{minimal[strings.Index(minimal, "clusters:"):], cluster + "}\n- {name: a, issuer: https://b, audiences: [x]}", "clusters[1].name", "names must be unique"},
 	} {
 		text := strings.Replace(minimal, c.old, c.new, 1)
-		_, err := parseConfig([]byte(text), "/c/server.yaml")
+		_, err := parseConfig([]byte(text), "/c/server.yaml", nil)
 		if err == nil || !strings.HasPrefix(err.Error(), "config /c/server.yaml: "+c.field) || !strings.Contains(err.Error(), c.right) ||
 			strings.Contains(err.Error(), "profile: profile") {
 			t.Errorf("%q: got %v; want the field %s and %q", c.new, err, c.field, c.right)
@@ -246,7 +246,7 @@ func TestD12SharedStoresNeedSharedKeys(t *testing.T) {
 	}
 	for store, state := range stores {
 		for kind, keys := range kinds {
-			_, err := parseConfig([]byte(strings.Replace(minimal, "sqlite: state/state.db", state, 1)+keys), "/etc/server.yaml")
+			_, err := parseConfig([]byte(strings.Replace(minimal, "sqlite: state/state.db", state, 1)+keys), "/etc/server.yaml", nil)
 			if refused := store != "sqlite" && kind == "dir"; refused != (err != nil) || (refused && !strings.Contains(err.Error(), "keys.dir and state."+store)) {
 				t.Errorf("state %s, keys %s: %v", store, kind, err)
 			}

@@ -103,13 +103,13 @@ func TestEveryFormOfCrossSigning(t *testing.T) {
 					m.Within(sourceTTL, m.trustsOnly(pki.ID(stays.Cert)))
 					m.restart()
 					m.Within(12*time.Minute, m.serves(last...), m.reportsOnly(), m.podsWork)
-					served := must(m.servers[0].authority.Signing.Issuer()).Chain()
+					served := must(m.servers[0].state.authority.Signing.Issuer()).Chain()
 					endsOutside := !pki.Issued(stays.Cert, served[len(served)-1])
 					if harm, _ := m.servers[0].rotation.Planner.CrossAdvice.CrossHarm(); strings.Contains(harm, "you supply") != endsOutside {
 						t.Errorf("the chain ends outside the bundle: %t, but the warning is %q", endsOutside, harm)
 					}
 					m.Within(12*time.Minute, func() error { // the SVIDs above may be from before the rotation
-						if n := len(must(m.servers[0].authority.Signing.Issuer()).Chain()); n != len(last) {
+						if n := len(must(m.servers[0].state.authority.Signing.Issuer()).Chain()); n != len(last) {
 							return fmt.Errorf("the issuer's chain has %d certificates", n)
 						}
 						return nil
@@ -177,7 +177,7 @@ func TestOneKeyWithTwoCertificates(t *testing.T) {
 		defer m.Always(m.podsWork)()
 		revoke := func(leaf *x509.Certificate) func() error {
 			serial := fmt.Sprintf("%x", leaf.SerialNumber.Bytes())
-			must(m.servers[0].authority.Revoker.Revoke(t.Context(), document.Revocation{
+			must(m.servers[0].state.authority.Revoker.Revoke(t.Context(), document.Revocation{
 				Predicate: document.Predicate{Serial: serial}, Time: time.Now(), Until: new(time.Now().Add(time.Hour)),
 			}))
 			return m.revokes(leaf)
@@ -298,7 +298,7 @@ func TestImportOfTheIssuerKeyUnderANewRoot(t *testing.T) {
 		next := pkitest.New(t, "new", nil)
 		m := startFrom(w, old)
 		defer m.Always(m.podsWork)()
-		a := m.servers[0].authority
+		a := m.servers[0].state.authority
 		current := must(a.Signing.Issuers()).First
 		again := crossSign(t, &pkitest.CA{Cert: current.Certificate(), Key: current.Key}, next)
 		cross := crossSign(t, next, old.Root)

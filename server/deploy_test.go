@@ -28,7 +28,7 @@ func manifest(t *testing.T, name string, into any) {
 func TestDeployedConfig(t *testing.T) {
 	var config struct{ Data map[string]string }
 	manifest(t, "config.yaml", &config)
-	s, err := parseConfig([]byte(config.Data["server.yaml"]), "/etc/chancery/config/server.yaml")
+	s, err := parseConfig([]byte(config.Data["server.yaml"]), "/etc/chancery/config/server.yaml", nil)
 	if err != nil {
 		t.Fatal(err)
 	}

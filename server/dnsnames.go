@@ -39,7 +39,7 @@ func openDNSNames(s *replicaState, byName map[string]csr.ClusterConfig) (*dnsnam
 
 // podByHash returns the pod whose UID has the hash, or nil. A later pod with the same name does not match.
 func podByHash(k *podauth.Cluster, hash []byte) *podwatch.Pod {
-	ref, found := k.PodByHash(hash)
+	ref, found := k.Inspector.PodByHash(hash)
 	if !found {
 		return nil
 	}

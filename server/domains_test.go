@@ -19,8 +19,8 @@ import (
 
 func opened(t *testing.T, s *Settings, log *bytes.Buffer) *Server {
 	t.Helper()
-	server := &Server{core: core{settings: s, logger: slog.New(slog.NewTextHandler(log, nil)), registry: prometheus.NewRegistry()}}
-	if err := server.openState(t.Context()); err != nil {
+	server := &Server{state: &replicaState{settings: s, logger: slog.New(slog.NewTextHandler(log, nil)), registry: prometheus.NewRegistry()}}
+	if err := server.state.open(t.Context()); err != nil {
 		server.Close()
 		t.Fatal(err)
 	}
@@ -38,7 +38,7 @@ func TestD15OwnCertificateFollowsTheMigration(t *testing.T) {
 		for _, domain := range issuers {
 			text += "issuers: [{identity: 'spiffe://" + domain + "/ns/a/sa/b', maxLifetime: 1h}]\n"
 		}
-		s, err := parseConfig([]byte(text), filepath.Join(dir, "server.yaml"))
+		s, err := parseConfig([]byte(text), filepath.Join(dir, "server.yaml"), nil)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -57,7 +57,7 @@ func TestD15OwnCertificateFollowsTheMigration(t *testing.T) {
 	}
 	var log bytes.Buffer
 	server := opened(t, s, &log)
-	a := server.authority
+	a := server.state.authority
 	if !a.TakeLease(t.Context()) {
 		t.Fatal("it does not drive")
 	}
@@ -73,7 +73,7 @@ func TestD15OwnCertificateFollowsTheMigration(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		got, err := server.newCertificate().Issue(t.Context(), key)
+		got, err := server.state.certificate.Issue(t.Context(), key)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -86,10 +86,10 @@ func TestD15OwnCertificateFollowsTheMigration(t *testing.T) {
 		if err != nil || got.Chain[0].URIs[0].String() != want || !slices.Equal(got.Chain[0].DNSNames, []string{"ca.example"}) {
 			t.Errorf("it is %v with names %v, %v; want %s", id, got.Chain[0].DNSNames, err, want)
 		}
-		if err := server.settings.WriteRoots(a.Document()); err != nil {
+		if err := server.state.settings.Storage.WriteRoots(a.Document()); err != nil {
 			t.Fatal(err)
 		}
-		data, err := os.ReadFile(server.settings.RootsFile())
+		data, err := os.ReadFile(server.state.settings.Storage.RootsFile())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -127,9 +127,9 @@ func TestD15OwnCertificateFollowsTheMigration(t *testing.T) {
 	for _, name := range []string{"new.example", "cluster.local"} {
 		log.Reset()
 		server = opened(t, named(name), &log)
-		a = server.authority
-		if server.settings.domain.String() != "cluster.local" || a.CurrentDomain() != to {
-			t.Errorf("by %s: the line is %s and is %s now", name, server.settings.domain, a.CurrentDomain())
+		a = server.state.authority
+		if server.state.settings.Storage.domain.String() != "cluster.local" || a.CurrentDomain() != to {
+			t.Errorf("by %s: the line is %s and is %s now", name, server.state.settings.Storage.domain, a.CurrentDomain())
 		}
 		own("spiffe://new.example/chancery/server", 1)
 		if warns := strings.Contains(log.String(), "trustDomain in the config is not the authority's current trust domain"); warns != (name == "cluster.local") {
@@ -157,7 +157,7 @@ func TestAliases(t *testing.T) {
 		"a, a": "trustDomainAliases[1]: a is listed twice", "cluster.local": "trustDomainAliases[0]: cluster.local is trustDomain itself",
 		strings.Join(many, ", "): "lists 33 trust domains",
 	} {
-		s, err := parseConfig([]byte(minimal+"trustDomainAliases: ["+list+"]\n"), "/c/server.yaml")
+		s, err := parseConfig([]byte(minimal+"trustDomainAliases: ["+list+"]\n"), "/c/server.yaml", nil)
 		var got string
 		if err != nil {
 			got = err.Error()

@@ -14,7 +14,7 @@ import (
 func TestDrainGoesInOrder(t *testing.T) {
 	srv, stop := started(t, "connections: {drainDelay: 2s}\n")
 	readyz := func() string {
-		resp, err := http.Get("http://" + srv.metrics.Addr().String() + "/readyz")
+		resp, err := http.Get("http://" + srv.listeners.metrics.Addr().String() + "/readyz")
 		if err != nil {
 			return err.Error()
 		}
@@ -30,20 +30,20 @@ func TestDrainGoesInOrder(t *testing.T) {
 	}
 	stopped := make(chan struct{})
 	go func() { defer close(stopped); stop() }()
-	for !srv.grpc.Stopping() {
+	for !srv.readiness.grpc.Stopping() {
 		time.Sleep(time.Millisecond)
 	}
 	if got := readyz(); !strings.HasPrefix(got, "503") || !strings.Contains(got, "the server is stopping") {
 		t.Errorf("a server that stops is %s", got)
 	}
-	conn, err := tls.Dial("tcp", srv.listener.Addr().String(), &tls.Config{InsecureSkipVerify: true, NextProtos: []string{"h2"}})
+	conn, err := tls.Dial("tcp", srv.listeners.issuance.Addr().String(), &tls.Config{InsecureSkipVerify: true, NextProtos: []string{"h2"}})
 	if err != nil {
 		t.Errorf("it does not serve on: %v", err)
 	} else {
 		conn.Close()
 	}
 	<-stopped
-	if _, err := net.Dial("tcp", srv.listener.Addr().String()); err == nil {
+	if _, err := net.Dial("tcp", srv.listeners.issuance.Addr().String()); err == nil {
 		t.Error("it still listens")
 	}
 }

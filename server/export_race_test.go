@@ -13,13 +13,13 @@ func TestExportDuringWritesReportsNoRollback(t *testing.T) {
 	srv, stop := started(t, "")
 	defer stop()
 	var log bytes.Buffer
-	e := srv.exporter()
+	e := exporter(srv.state)
 	e.Logger = slog.New(slog.NewTextHandler(&log, nil))
 	written := make(chan struct{})
 	go func() {
 		defer close(written)
 		for range 20 {
-			if err := srv.authority.Change(t.Context(), func(*document.Document) error { return nil }); err != nil {
+			if err := srv.state.authority.Change(t.Context(), func(*document.Document) error { return nil }); err != nil {
 				t.Error(err)
 			}
 		}
@@ -31,12 +31,12 @@ func TestExportDuringWritesReportsNoRollback(t *testing.T) {
 			writing = false
 		default:
 		}
-		before := srv.authority.Document().Version
+		before := srv.state.authority.Document().Version
 		data, err := e.Export(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}
-		export, _, err := document.OpenExport(data, srv.sealer)
+		export, _, err := document.OpenExport(data, srv.state.sealer)
 		if err != nil || export.Source != document.ExportFromStore || log.Len() > 0 {
 			t.Fatalf("%v; the server logged %q", err, &log)
 		}

@@ -13,43 +13,43 @@ import (
 func TestD9ExportOfAnotherHistory(t *testing.T) {
 	srv, stop := started(t, "")
 	defer stop()
-	old, version, err := srv.store.Load(t.Context())
+	old, version, err := srv.state.store.Load(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
-	other, err := document.Decode(old, version, srv.sealer)
+	other, err := document.Decode(old, version, srv.state.sealer)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := srv.authority.Change(t.Context(), func(*document.Document) error { return nil }); err != nil {
+	if err := srv.state.authority.Change(t.Context(), func(*document.Document) error { return nil }); err != nil {
 		t.Fatal(err)
 	}
 	for { // retry if the server's startup writes conflict
-		known := srv.authority.Document().Version
+		known := srv.state.authority.Document().Version
 		for other.Version <= known { // build the diverged history
 			if other, err = other.Next(old); err == nil {
 				other.By = "elsewhere" // else both histories could be the same
-				old, err = other.Encode(srv.sealer)
+				old, err = other.Encode(srv.state.sealer)
 			}
 			if err != nil {
 				t.Fatal(err)
 			}
 		}
-		if err = srv.store.Replace(t.Context(), known, other.Version, old); err == nil {
+		if err = srv.state.store.Replace(t.Context(), known, other.Version, old); err == nil {
 			break
 		} else if !errors.Is(err, store.ErrConflict) {
 			t.Fatal(err)
 		}
 	}
-	out, err := srv.exporter().Export(t.Context())
+	out, err := exporter(srv.state).Export(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
-	e, _, err := document.OpenExport(out, srv.sealer)
+	e, _, err := document.OpenExport(out, srv.state.sealer)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if e.Version != srv.authority.Document().Version || e.Source != document.ExportFromServer {
-		t.Errorf("exported version %d from the %s; this server knows version %d", e.Version, e.Source, srv.authority.Document().Version)
+	if e.Version != srv.state.authority.Document().Version || e.Source != document.ExportFromServer {
+		t.Errorf("exported version %d from the %s; this server knows version %d", e.Version, e.Source, srv.state.authority.Document().Version)
 	}
 }

@@ -65,7 +65,7 @@ func checkMade(t *testing.T, name string, s *Settings) {
 	if err := openAndClose(t, s); err != nil {
 		t.Fatalf("%s: the server does not start: %v", name, err)
 	}
-	roots, err := os.ReadFile(s.RootsFile())
+	roots, err := os.ReadFile(s.Storage.RootsFile())
 	if err == nil {
 		_, err = trust.ParseCertificates(roots)
 	}
@@ -86,7 +86,7 @@ func checkMade(t *testing.T, name string, s *Settings) {
 	}
 	intents := intentsOf(t, s.AuditLog)
 	doc := storedDocument(t, s)
-	for _, a := range doc.Domains[s.domain.String()].Authorities {
+	for _, a := range doc.Domains[s.Storage.domain.String()].Authorities {
 		cert, err := a.X509()
 		if err != nil {
 			t.Fatal(err)

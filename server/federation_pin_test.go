@@ -116,7 +116,7 @@ func TestAPeerDropsAStolenRootAtItsNextFetch(t *testing.T) {
 	}))
 	east.await("the stolen root is gone", func() bool {
 		return !slices.ContainsFunc(east.bundleOf(domain).Roots, before.Roots[0].Equal) &&
-			east.own().Chain[1].CheckSignatureFrom(before.Roots[0]) != nil
+			east.state.own().Chain[1].CheckSignatureFrom(before.Roots[0]) != nil
 	})
 	for name := range peers {
 		c := start(name)

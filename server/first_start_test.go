@@ -23,22 +23,22 @@ func TestOnlyAServerThatRanHasEarlierConsumers(t *testing.T) {
 		}
 		m.importOffline()
 		for i := range m.servers { // as if its port were in use. The second replica registers here.
-			c := &core{settings: m.settings(i), logger: discard, registry: prometheus.NewRegistry()}
-			m.Check(m.on(i, func() error { return c.openState(t.Context()) }))
+			c := &replicaState{settings: m.settings(i), logger: discard, registry: prometheus.NewRegistry()}
+			m.Check(m.on(i, func() error { return c.open(t.Context()) }))
 			c.close()
 		}
 		m.startReplicas()
 		m.startPods()
 		for i, s := range m.servers {
-			mark := must(replica.ReadHighWaterMark(s.settings.stateStore.MarkFile(), s.settings.domain, s.sealer))
-			if mark.Version == 0 || !s.authority.First() {
-				t.Errorf("replica %d has a mark of version %d; it is the first: %t", i, mark.Version, s.authority.First())
+			mark := must(replica.ReadHighWaterMark(s.state.settings.Storage.store.MarkFile(), s.state.settings.Storage.domain, s.state.sealer))
+			if mark.Version == 0 || !s.state.authority.First() {
+				t.Errorf("replica %d has a mark of version %d; it is the first: %t", i, mark.Version, s.state.authority.First())
 			}
 		}
 		m.Check(m.rotateTo(planner.Generate))
 		m.Within(time.Minute, m.inPhase("reissue"))
 		m.restart()
-		if m.servers[0].authority.First() || m.servers[1].authority.First() {
+		if m.servers[0].state.authority.First() || m.servers[1].state.authority.First() {
 			t.Error("a replica that has run counts as new")
 		}
 	})

@@ -21,18 +21,18 @@ func FuzzConfig(f *testing.F) {
 	f.Add(strings.Replace(minimal, "sqlite: state/state.db", "kubernetes: {namespace: n, name: x, inCluster: true}, sealingKey: k", 1))
 	f.Add("a: &a [*a]\n")
 	f.Fuzz(func(t *testing.T, text string) {
-		s, err := parseConfig([]byte(text), "/etc/server.yaml")
+		s, err := parseConfig([]byte(text), "/etc/server.yaml", nil)
 		if err != nil {
 			if !strings.HasPrefix(err.Error(), "config /etc/server.yaml: ") || strings.Contains(err.Error(), "\n") {
 				t.Errorf("%q: %q", text, err)
 			}
 			return
 		}
-		if s.domain.IsZero() || s.profile == nil || s.profile.MaxTTL() > ca.LeafTTLLimit || s.clusters == nil || s.stateStore == nil ||
+		if s.Storage.domain.IsZero() || s.profile == nil || s.profile.MaxTTL() > ca.LeafTTLLimit || s.clusters == nil || s.Storage.store == nil ||
 			len(s.dns)+len(s.ips) == 0 {
 			t.Errorf("%q was accepted as %+v", text, s)
 		}
-		if s.stateStore.Shared() == (s.State.SQLite != "") || (s.stateStore.Shared() && s.keys.Local()) {
+		if s.Storage.store.Shared() == (s.State.SQLite != "") || (s.Storage.store.Shared() && s.Sources.keys.Local()) {
 			t.Errorf("%q was accepted as %+v", text, s.State)
 		}
 		for _, path := range []string{s.State.SealingKey, s.State.Dir, s.AuditLog} {

@@ -158,7 +158,7 @@ func (m *testCA) victim(account string) *x509.Certificate {
 // tryRevokeAt stores the revocation of a certificate's serial through a replica.
 func (m *testCA) tryRevokeAt(i int, leaf *x509.Certificate) error {
 	return m.on(i, func() error {
-		_, err := m.servers[i].authority.Revoker.Revoke(m.T.Context(), document.Revocation{
+		_, err := m.servers[i].state.authority.Revoker.Revoke(m.T.Context(), document.Revocation{
 			Predicate: document.Predicate{Serial: fmt.Sprintf("%x", leaf.SerialNumber.Bytes())}, Time: time.Now(),
 			Until: &leaf.NotAfter, Actor: "test",
 		})

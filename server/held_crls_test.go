@@ -66,7 +66,7 @@ func (m *testCA) reloadWith(lines ...string) {
 	m.configure(lines...)
 	for i, r := range m.Replicas {
 		r.WriteConfig()
-		m.Check(m.on(i, m.servers[i].Reload))
+		m.Check(m.on(i, m.servers[i].Reloader.Reload))
 	}
 }
 
@@ -87,7 +87,7 @@ func TestTheFirstCRLIsHeldBackUntilSiblingsIsSet(t *testing.T) {
 	sourceTest(t, true, func(t *testing.T, w *world.World) {
 		m := startUnderExternalRoot(w)
 		m.Check(m.hasCritical()())
-		m.Check(someLine([]string{must(m.servers[0].examination()).HeldAdvice}, "`siblings: []`"))
+		m.Check(someLine([]string{must(m.servers[0].examiner.examination()).HeldAdvice}, "`siblings: []`"))
 		wantIncomplete(t, m.revoke(&chanceryv1.Predicate{SpiffeId: "spiffe://cluster.local/ns/foo/sa/idle"}), false)
 		m.Check(m.hasCritical()())
 
@@ -122,8 +122,8 @@ func TestTheFirstCRLIsHeldBackUntilSiblingsIsSet(t *testing.T) {
 		t.Log("a list with entries needs a restart, and a reload keeps the declaration until then")
 		m.reloadWith("siblings: [{name: istiod, noCRL: true}]", "lifetimes: {issuer: 100h}")
 		m.Check(someLine(m.findings(0, "config.unapplied"), "need a restart: siblings"))
-		if m.servers[0].current().Siblings == nil || len(m.servers[0].current().Siblings) > 0 {
-			t.Errorf("the server runs with the siblings %v", m.servers[0].current().Siblings)
+		if m.servers[0].state.current.Load().Siblings == nil || len(m.servers[0].state.current.Load().Siblings) > 0 {
+			t.Errorf("the server runs with the siblings %v", m.servers[0].state.current.Load().Siblings)
 		}
 	})
 }
@@ -141,7 +141,7 @@ func TestAHeldRevocationIsNoFindingOnceItsCertificatesHaveExpired(t *testing.T) 
 
 // storeUnmarked stores a revocation without the mark, as releases before 0.9.0 did.
 func (m *testCA) storeUnmarked(p document.Predicate, until *time.Time) {
-	m.Check(m.servers[0].authority.Change(m.T.Context(), func(d *document.Document) error {
+	m.Check(m.servers[0].state.authority.Change(m.T.Context(), func(d *document.Document) error {
 		r := document.Revocation{Predicate: p, Time: time.Now(), Actor: "test", Until: until}
 		_, err := d.Revoke(m.domain(), r, time.Now())
 		return err

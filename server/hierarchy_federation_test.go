@@ -122,8 +122,8 @@ func TestAFleetWithoutStoredChoicesInheritsOnlyWhenAskedAndNeverAnAlias(t *testi
 	inWorld(t, func(t *testing.T, w *world.World) {
 		parent := startParent(w, 1)
 		east := parent.admit("east", "trustDomainAliases: [old.example]")
-		parent.Check(parent.servers[0].authority.Change(t.Context(), func(d *document.Document) error {
-			d.Of(parent.servers[0].settings.domain).Fleet = document.Fleet{}
+		parent.Check(parent.servers[0].state.authority.Change(t.Context(), func(d *document.Document) error {
+			d.Of(parent.servers[0].state.settings.Storage.domain).Fleet = document.Fleet{}
 			return nil
 		}))
 		parent.add("west", false)
@@ -170,7 +170,7 @@ func TestACompromiseRotationNamesThePeersOfClusters(t *testing.T) {
 // putMachine stores a machine with the path of an ID, or deletes it for "".
 func (s *testCA) putMachine(name, path string) {
 	s.T.Helper()
-	s.Check(s.servers[0].rows.Change(s.T.Context(), func(tx *rows.Tx) error {
+	s.Check(s.servers[0].state.rows.Change(s.T.Context(), func(tx *rows.Tx) error {
 		tx.Share = 100
 		if path == "" {
 			rows.Machines.Delete(tx, name)

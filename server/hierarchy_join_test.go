@@ -61,7 +61,7 @@ func (s *testCA) putJoinToken(token string) { s.Write("join-token", token+"\n") 
 // refused returns a condition: a cluster has no issuer, and its server names the reason.
 func (s *testCA) refused(reason string) func() error {
 	return func() error {
-		if err := s.servers[0].ready(); err == nil || !strings.Contains(err.Error(), reason) {
+		if err := s.servers[0].readiness.ready(); err == nil || !strings.Contains(err.Error(), reason) {
 			return fmt.Errorf("%s is not refused with %s: %v", s.Name, reason, err)
 		}
 		return nil
@@ -188,7 +188,7 @@ func TestAJoinedClusterIsForgottenAllowedAndReplaced(t *testing.T) {
 		reinstalled.Within(time.Minute, reinstalled.refused(csr.ReasonTokenReplayed))
 		reinstalled.putJoinToken(parent.add("east", true).GetJoinToken())
 		east.Within(2*time.Minute, east.reports("parent.unfollowed", csr.ReasonJoinToken)) // its open stream has closed
-		reinstalled.Within(10*time.Minute, reinstalled.servers[0].ready)
+		reinstalled.Within(10*time.Minute, reinstalled.servers[0].readiness.ready)
 		reinstalled.runPod()
 		reinstalled.Within(time.Minute, reinstalled.isCurrent, allAccept(parent, reinstalled))
 	})

@@ -75,10 +75,10 @@ func TestADownstreamClustersTokensReachNoOtherRole(t *testing.T) {
 		svids := &remote.SVIDs{
 			Settings: func() *remote.Settings {
 				return must(remote.Parse(remote.Config{
-					Admins: []string{"spiffe://cluster.local/ns/ops/sa/ci"}, Listen: server.settings.Listen,
+					Admins: []string{"spiffe://cluster.local/ns/ops/sa/ci"}, Listen: server.state.settings.Listen,
 				}))
 			},
-			Domain: parent.domain(), Document: server.authority.Document, Revocations: server.distributor.Revoked,
+			Domain: parent.domain(), Document: server.state.authority.Document, Revocations: server.distributor.Revoked,
 			Tainted: server.distributor.Tainted, OwnIssuer: server.distributor.OwnIssuer,
 		}
 		administer := func(cluster string) error {

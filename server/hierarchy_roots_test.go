@@ -56,7 +56,7 @@ func (s *testCA) addCluster(name string) *testCA {
 // importIntermediate has an offline root sign the pending request, with a path length of the admin's choice.
 func (s *testCA) importIntermediate(from *world.Source, pathLen int) error {
 	ctx := s.T.Context()
-	a := s.servers[0].authority
+	a := s.servers[0].state.authority
 	from.MinPathLen = pathLen
 	from.MaxPathLen = pathLen
 	return a.Importer.Import(ctx, "test", must(from.Sign(ctx, must(a.Requests.ForAdmin(ctx, "test", "", false)))))
@@ -191,7 +191,7 @@ func TestClustersFollowTheRenewalsOfTheIntermediate(t *testing.T) {
 		east := parent.addCluster("east")
 		enforceCRLs(parent, east)
 		defer parent.Always(allAccept(parent, east))()
-		defer parent.Always(func() error { return east.servers[0].parent.Err() })()
+		defer parent.Always(func() error { return east.servers[0].state.parent.Err() })()
 		for range 2 {
 			was := parent.activeIssuer()
 			parent.Within(company.Lifetime*6/10, func() error {

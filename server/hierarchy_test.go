@@ -559,7 +559,7 @@ func TestAParentOfAHundredClusters(t *testing.T) {
 				t.Errorf("%s still has the stolen root", s.Name)
 			}
 		}
-		used, _ := parent.servers[0].authority.Size()
+		used, _ := parent.servers[0].state.authority.Size()
 		t.Logf("the parent's document has %d bytes, in version %d", used, parent.document().Version)
 	})
 }

@@ -96,7 +96,7 @@ func TestTheJoinTokenFileMattersOnlyUntilTheClusterHasJoined(t *testing.T) {
 			return nil
 		})()
 		east.putJoinToken("\ufeff" + added.GetJoinToken() + "\r")
-		east.Within(time.Minute, east.servers[0].ready, east.isCurrent, east.connectedToParent(true))
+		east.Within(time.Minute, east.servers[0].readiness.ready, east.isCurrent, east.connectedToParent(true))
 
 		for _, spoil := range []func(){
 			func() { east.putJoinToken("") },

@@ -77,7 +77,7 @@ func (r initReport) printWarnings() {
 // givenRoots returns the roots of the plugged-in files, or else those of the command line.
 func (r initReport) givenRoots() []*x509.Certificate {
 	s := r.settings
-	if p := pluggedFiles(s.Issuer); p != nil {
+	if p := pluggedIn(s.Issuer); p != nil {
 		if set, err := plugged.Read(p.Dir, p.Layout); err == nil {
 			return slices.Concat(set.Roots, set.Ignored)
 		}
@@ -108,7 +108,7 @@ func (r initReport) issuerWarnings() (all []string) {
 		all = append(all, "SVIDs "+why)
 	}
 	first := slices.MinFunc(chain, func(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) })
-	if p := pluggedFiles(s.Issuer); p != nil && time.Until(first.NotAfter) < shortFiles {
+	if p := pluggedIn(s.Issuer); p != nil && time.Until(first.NotAfter) < shortFiles {
 		all = append(all, fmt.Sprintf("certificate %q expires at %s, and every SVID with it; make sure that the files "+
 			"in %s are renewed, which a copy of cert-manager's Secret is not",
 			first.Subject, text.Time(first.NotAfter), p.Dir))

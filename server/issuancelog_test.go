@@ -18,7 +18,7 @@ import (
 // configIn parses the minimal config plus more, as if it were a file in dir.
 func configIn(t *testing.T, dir, more string) *Settings {
 	t.Helper()
-	s, err := parseConfig([]byte(strings.Replace(minimal, "state/state.db", "state.db", 1)+more), filepath.Join(dir, "server.yaml"))
+	s, err := parseConfig([]byte(strings.Replace(minimal, "state/state.db", "state.db", 1)+more), filepath.Join(dir, "server.yaml"), nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -28,12 +28,12 @@ func configIn(t *testing.T, dir, more string) *Settings {
 // openAndClose opens the state as a starting server does, and closes it again.
 func openAndClose(t *testing.T, s *Settings) error {
 	t.Helper()
-	server := &Server{core: core{settings: s, logger: discard, registry: prometheus.NewRegistry()}}
+	server := &Server{state: &replicaState{settings: s, logger: discard, registry: prometheus.NewRegistry()}}
 	defer server.Close()
-	if err := server.openState(t.Context()); err != nil {
+	if err := server.state.open(t.Context()); err != nil {
 		return err
 	}
-	return server.authority.Serve(t.Context())
+	return server.state.authority.Serve(t.Context())
 }
 
 func verifyClean(t *testing.T, dir string) *verify.Report {
@@ -50,7 +50,7 @@ func verifyClean(t *testing.T, dir string) *verify.Report {
 func TestIssuanceLogBeginsWithTheAuthorities(t *testing.T) {
 	dir := t.TempDir()
 	s := configIn(t, dir, "issuanceLog: log\n")
-	if _, err := CreateIssuanceLog(s.IssuanceLog, s.domain, 20_000_000); err != nil { // as if an earlier Init had crashed after this step
+	if _, err := CreateIssuanceLog(s.IssuanceLog, s.Storage.domain, 20_000_000); err != nil { // as if an earlier Init had crashed after this step
 		t.Fatal(err)
 	}
 	if err := Init(t.Context(), s, t.Output()); err != nil {
@@ -62,7 +62,7 @@ func TestIssuanceLogBeginsWithTheAuthorities(t *testing.T) {
 	if info, err := os.Stat(filepath.Join(s.IssuanceLog, "log.key")); err != nil || info.Mode().Perm() != 0o600 {
 		t.Errorf("log.key: %v, %v", info, err)
 	}
-	listed, err := s.Listed(t.Context())
+	listed, err := Target{Settings: s}.ListedLogKeys(t.Context())
 	if err != nil || len(listed) != 1 || !strings.HasPrefix(listed[0], "cluster.local/chancery/log/20000000+") {
 		t.Errorf("listed: %v, %v", listed, err)
 	}
@@ -90,7 +90,7 @@ func TestListedIssuanceLogMustBeThere(t *testing.T) {
 	if err := openAndClose(t, s); !errors.Is(err, fs.ErrNotExist) || !strings.Contains(err.Error(), "restore it") {
 		t.Errorf("with the log away: %v", err)
 	}
-	if _, err := CreateIssuanceLog(s.IssuanceLog, s.domain, 30_000_000); err != nil {
+	if _, err := CreateIssuanceLog(s.IssuanceLog, s.Storage.domain, 30_000_000); err != nil {
 		t.Fatal(err)
 	}
 	if err := openAndClose(t, s); err == nil || !strings.Contains(err.Error(), "restore that log's directory") {
@@ -151,8 +151,8 @@ func TestANewReplicaHasAnIssuanceLogIfItsCAHas(t *testing.T) {
 			delete(m.Config, "issuanceLog")
 			m.startReplicas()
 			for i, s := range m.servers {
-				if (s.issuance != nil) != want {
-					t.Errorf("created with %s: replica %d has the log %q", value, i, s.settings.IssuanceLog)
+				if (s.state.issuance != nil) != want {
+					t.Errorf("created with %s: replica %d has the log %q", value, i, s.state.settings.IssuanceLog)
 				}
 			}
 		})

@@ -33,8 +33,8 @@ func checkIssuerFiles(c *IssuerConfig) error {
 	return nil
 }
 
-// pluggedFiles returns the directory and its layout, or nil if the group is absent.
-func pluggedFiles(c *IssuerConfig) *authority.Plugged {
+// pluggedIn returns the directory and its layout, or nil if the group is absent.
+func pluggedIn(c *IssuerConfig) *authority.Plugged {
 	switch {
 	case c == nil:
 		return nil
@@ -47,7 +47,7 @@ func pluggedFiles(c *IssuerConfig) *authority.Plugged {
 // mayHold reports whether the directory has an issuer's key, or may have it because this process cannot see the
 // directory.
 func mayHold(c *IssuerConfig, x *document.Authority) bool {
-	p := pluggedFiles(c)
+	p := pluggedIn(c)
 	if p == nil {
 		return false
 	}

@@ -14,8 +14,8 @@ func TestServerFollowsTheRemovalOfJWTKeys(t *testing.T) {
 	for _, change := range []func(*document.DomainState){
 		func(s *document.DomainState) { s.JWTChanges = 4 }, (*document.DomainState).ClearJWTKeys,
 	} {
-		if err := srv.authority.Change(t.Context(), func(d *document.Document) error {
-			change(d.State(srv.settings.domain))
+		if err := srv.state.authority.Change(t.Context(), func(d *document.Document) error {
+			change(d.State(srv.state.settings.Storage.domain))
 			return nil
 		}); err != nil {
 			t.Fatal(err)
@@ -25,6 +25,6 @@ func TestServerFollowsTheRemovalOfJWTKeys(t *testing.T) {
 		b, err := srv.Bundle()
 		crls := srv.distributor.Istio().CRLs().Bundle
 		return err == nil && b.Generation() == 6 && crls != nil && crls.Generation() == 6 &&
-			srv.statusRecords.Mine().Acknowledged == srv.authority.Document().Version && srv.ready() == nil
+			srv.state.statusRecords.Mine().Acknowledged == srv.state.authority.Document().Version && srv.readiness.ready() == nil
 	})
 }

@@ -34,7 +34,7 @@ func openedOn(t *testing.T, state, more string) (srv *Server) {
 	t.Helper()
 	dir := t.TempDir()
 	text := strings.Replace(minimal, "{sqlite: state/state.db}", state, 1) + "listen: 127.0.0.1:0\nmetrics: 127.0.0.1:0\n" + more
-	s, err := parseConfig([]byte(text), filepath.Join(dir, "server.yaml"))
+	s, err := parseConfig([]byte(text), filepath.Join(dir, "server.yaml"), nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -79,14 +79,14 @@ func runUntilReady(t *testing.T, srv *Server) (stop func()) {
 func TestFailingKeyAndReadiness(t *testing.T) {
 	srv, stop := started(t, "")
 	stop()
-	if len(srv.authority.Signing.Keys()) != 2 {
-		t.Fatalf("%d keys are watched", len(srv.authority.Signing.Keys()))
+	if len(srv.state.authority.Signing.Keys()) != 2 {
+		t.Fatalf("%d keys are watched", len(srv.state.authority.Signing.Keys()))
 	}
 	failing := func(context.Context) (crypto.Signer, error) { return nil, errors.New("the token is gone") }
-	for _, failed := range srv.authority.Signing.Keys() {
+	for _, failed := range srv.state.authority.Signing.Keys() {
 		ctx, cancel := context.WithCancel(t.Context())
-		srv.health = keys.NewHealth(keys.HealthConfig{Logger: discard, Metrics: prometheus.NewRegistry(), Keys: func() []keys.Watched {
-			list := srv.authority.Signing.Keys()
+		srv.state.health = keys.NewHealth(keys.HealthConfig{Logger: discard, Metrics: prometheus.NewRegistry(), Keys: func() []keys.Watched {
+			list := srv.state.authority.Signing.Keys()
 			for i := range list {
 				if list[i].Name == failed.Name {
 					list[i].Open = failing
@@ -95,12 +95,12 @@ func TestFailingKeyAndReadiness(t *testing.T) {
 			return list
 		}})
 		done := make(chan error)
-		go func() { done <- srv.health.Run(ctx) }()
-		for srv.health.Err(failed.Name) == nil {
+		go func() { done <- srv.state.health.Run(ctx) }()
+		for srv.state.health.Err(failed.Name) == nil {
 			runtime.Gosched()
 		}
-		err := srv.ready()
-		if isIssuer := failed.Name == srv.authority.Signing.KeyName(); (err != nil) != isIssuer || (isIssuer && !strings.Contains(err.Error(), "the token is gone")) {
+		err := srv.readiness.ready()
+		if isIssuer := failed.Name == srv.state.authority.Signing.KeyName(); (err != nil) != isIssuer || (isIssuer && !strings.Contains(err.Error(), "the token is gone")) {
 			t.Errorf("with the key of %s failing: %v", failed.Name, err)
 		}
 		cancel()
@@ -143,7 +143,7 @@ func TestKeysConfig(t *testing.T) {
 		"keys: {kms: 'vault:a=b'}":                                                             "keys.kms: expected a URI such as awskms:",
 		"keys: {kms: 'awskms:region=eu-central-1', secrets: {namespace: ns, inCluster: true}}": "keys: more than one of",
 	} {
-		s, err := parseConfig([]byte(minimal+in+"\n"), "/etc/chancery/server.yaml")
+		s, err := parseConfig([]byte(minimal+in+"\n"), "/etc/chancery/server.yaml", nil)
 		if (want == "" && err != nil) || (want != "" && (err == nil || !strings.Contains(err.Error(), want))) {
 			t.Errorf("%s: got %v, want %q", in, err, want)
 		}
@@ -161,11 +161,11 @@ func must[T any](v T, err error) T { return pkitest.Must(v, err) }
 func TestAServerIsNotReadyBeforeItsFirstSearch(t *testing.T) {
 	srv, stop := started(t, "")
 	stop()
-	if err := srv.ready(); err != nil {
+	if err := srv.readiness.ready(); err != nil {
 		t.Fatal(err)
 	}
 	srv.distributor = openedOn(t, "{sqlite: state.db}", "").distributor // it has not run
-	if err := srv.ready(); err == nil || !strings.Contains(err.Error(), "still preparing its CRLs") {
+	if err := srv.readiness.ready(); err == nil || !strings.Contains(err.Error(), "still preparing its CRLs") {
 		t.Errorf("got %v", err)
 	}
 }

@@ -73,7 +73,7 @@ func TestATokenIsNotDatedBeforeItsIdentitysRestore(t *testing.T) {
 		must(chanceryv1.NewAdminClient(conn).Revoke(t.Context(),
 			&chanceryv1.RevokeRequest{Predicate: &chanceryv1.Predicate{SpiffeId: id.String()}}))
 		restored := time.Now().Add(ahead)
-		must(0, s.authority.Revoker.Restore(t.Context(), "test", id, restored))
+		must(0, s.state.authority.Revoker.Restore(t.Context(), "test", id, restored))
 		minted := must(adminv1.NewMintClient(conn).MintSVID(t.Context(),
 			&adminv1.MintSVIDRequest{SpiffeId: id.String(), Audiences: []string{"api"}}))
 		if issued := must(world.ParseJWT(minted.GetToken())).IssuedAt.Time(); (issued.Unix() == restored.Unix()) != raised {
@@ -94,9 +94,9 @@ func TestMintedSVIDIsLoggedAndNoCredential(t *testing.T) {
 	cert := &tls.Certificate{Certificate: minted.Chain, PrivateKey: key}
 	s.wantRefused(s.dial(cert), remote.ReasonUntrusted, minted.SpiffeId)
 
-	config := trust.ClientTLS(s.own().ID, s.own().Bundle.Of, nil)
+	config := trust.ClientTLS(s.state.own().ID, s.state.own().Bundle.Of, nil)
 	config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return cert, nil }
-	conn := must(grpc.NewClient(s.listener.Addr().String(), grpc.WithTransportCredentials(credentials.NewTLS(config))))
+	conn := must(grpc.NewClient(s.listeners.issuance.Addr().String(), grpc.WithTransportCredentials(credentials.NewTLS(config))))
 	defer conn.Close()
 	err := callEmpty(t.Context(), conn, "/istio.v1.auth.IstioCertificateService/CreateCertificate")
 	refused := s.audited(func(r audit.Record) bool { return strings.Contains(r.Detail, ca.MintedCluster) })

@@ -28,7 +28,7 @@ func TestD15ServerNames(t *testing.T) {
 		{"127.0.0.1:8443", strings.Repeat("a", 64), "serverNames[0]"},
 	} {
 		text := fmt.Sprintf("listen: '%s'\nserverNames: [%s]\n%s", c.listen, c.names, minimal)
-		s, err := parseConfig([]byte(text), "/c/server.yaml")
+		s, err := parseConfig([]byte(text), "/c/server.yaml", nil)
 		got := fmt.Sprint(err)
 		if err == nil {
 			got = fmt.Sprint(s.dns, s.ips)

@@ -6,12 +6,11 @@ import (
 )
 
 func TestAReplicaRemembersItsNodes(t *testing.T) {
-	s := &core{settings: new(Settings)}
-	s.settings.State.Dir = t.TempDir()
+	dir := t.TempDir()
 	var nodes []string
 	for _, node := range []string{"n1", "n2", "n1", ""} {
 		t.Setenv(nodeVariable, node)
-		nodes = s.rememberNode()
+		nodes = rememberNode(dir, discard)
 	}
 	if !slices.Equal(nodes, []string{"n1", "n2"}) {
 		t.Errorf("got %q", nodes)

@@ -18,7 +18,7 @@ import (
 func TestD14OfflineCalls(t *testing.T) {
 	srv, stop := started(t, "")
 	defer stop()
-	admin := adminapi.Service{Authority: srv.authority, Log: srv.log}
+	admin := adminapi.Service{Authority: srv.state.authority, Log: srv.state.log}
 	as := func(uid uint32) (request, imported error) {
 		ctx := peer.NewContext(t.Context(), &peer.Peer{AuthInfo: socket.Info{Peer: socket.Peer{UID: uid}}})
 		_, request = admin.RequestIssuer(ctx, &chanceryv1.RequestIssuerRequest{})

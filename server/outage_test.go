@@ -138,7 +138,7 @@ func TestOutageOfTheStoreDuringAnIssuerRotation(t *testing.T) {
 			m.Database.Set(world.Working)
 			for end, was := time.Now().Add(2*time.Hour), phase; phase == was; phase = m.phase() {
 				select {
-				case <-m.servers[0].authority.NextDocument():
+				case <-m.servers[0].state.authority.NextDocument():
 				case <-time.After(time.Until(end)):
 					t.Fatalf("the rotation stays in phase %s", phase)
 				}
@@ -189,7 +189,7 @@ func TestOutageOfTheKMSForOneReplica(t *testing.T) {
 		m := newOutageCA(w, 2)
 		m.start()
 		m.Replicas[0].Keys.Set(f)
-		m.Throughout(time.Now().Add(41*time.Minute), m.servers[1].ready, m.podsWork, m.podsHaveCRLs, m.issues)
+		m.Throughout(time.Now().Add(41*time.Minute), m.servers[1].readiness.ready, m.podsWork, m.podsHaveCRLs, m.issues)
 		m.Replicas[0].Keys.Set(world.Working)
 		m.Within(30*time.Second, m.ready)
 	})

@@ -49,7 +49,7 @@ func TestParentConfigErrors(t *testing.T) {
 		{"issuers: [{" + east + ", maxLifetime: 1h, pathLength: -1}]", "issuers[0].pathLength", "between 0 and"},
 		{"issuers: [{" + east + ", maxLifetime: 1h}, {" + east + ", maxLifetime: 2h}]", "issuers[1].identity", "listed twice"},
 	} {
-		_, err := parseConfig([]byte(minimal+c.text), "/c/server.yaml")
+		_, err := parseConfig([]byte(minimal+c.text), "/c/server.yaml", nil)
 		if err == nil || !strings.HasPrefix(err.Error(), "config /c/server.yaml: "+c.field) || !strings.Contains(err.Error(), c.right) {
 			t.Errorf("%q: got %v; want the field %s and %q", c.text, err, c.field, c.right)
 		}
@@ -64,7 +64,7 @@ func TestParentPathsAreAbsolute(t *testing.T) {
 		"parent: {vault: {address: 'https://a', kubernetes: {role: r, tokenFile: F}}}",
 		"parent: {cfssl: {address: 'https://a', roots: F, authKeyFile: F, chainFile: F}}",
 	} {
-		s, err := parseConfig([]byte(minimal+text), "/c/server.yaml")
+		s, err := parseConfig([]byte(minimal+text), "/c/server.yaml", nil)
 		if err != nil {
 			t.Errorf("%s: %v", text, err)
 			continue
@@ -94,14 +94,14 @@ func TestParentExamples(t *testing.T) {
 			continue
 		}
 		_, text, _ = strings.Cut(text, "\n")
-		s, err := parseConfig([]byte(minimal+text), "/etc/chancery/server.yaml")
+		s, err := parseConfig([]byte(minimal+text), "/etc/chancery/server.yaml", nil)
 		if err != nil {
 			t.Errorf("%v:\n%s", err, text)
 			continue
 		}
 		switch {
-		case s.parent != nil:
-			kinds[s.parent.Kind()] = true
+		case s.Sources.parent != nil:
+			kinds[s.Sources.parent.Kind()] = true
 		case len(s.grants) > 0:
 			kinds["issuers"] = true
 		}
@@ -114,7 +114,7 @@ func TestParentExamples(t *testing.T) {
 // With a parent CA, init requires the root certificate, and creates nothing without it.
 func TestInitWithAParentNeedsTheRoot(t *testing.T) {
 	dir := t.TempDir()
-	s, err := parseConfig([]byte(strings.Replace(minimal, "state/state.db", "state.db", 1)+"parent: {files: {tls: parent}}"), filepath.Join(dir, "server.yaml"))
+	s, err := parseConfig([]byte(strings.Replace(minimal, "state/state.db", "state.db", 1)+"parent: {files: {tls: parent}}"), filepath.Join(dir, "server.yaml"), nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -132,7 +132,7 @@ func TestInitWithAParentNeedsTheRoot(t *testing.T) {
 	if !strings.Contains(out.String(), "the server requests one from its parent (files)") {
 		t.Error(out.String())
 	}
-	if pem, err := os.ReadFile(s.RootsFile()); err != nil || !bytes.Equal(pem, trust.EncodeCertificates(root)) {
+	if pem, err := os.ReadFile(s.Storage.RootsFile()); err != nil || !bytes.Equal(pem, trust.EncodeCertificates(root)) {
 		t.Errorf("roots.pem: %v", err)
 	}
 }
@@ -165,7 +165,7 @@ func TestServersThatCannotSignIssuers(t *testing.T) {
 			dir := t.TempDir()
 			text := strings.Replace(minimal, "state/state.db", "state.db", 1) + c.more
 			parse := func(text string) *Settings {
-				s, err := parseConfig([]byte(text), filepath.Join(dir, "server.yaml"))
+				s, err := parseConfig([]byte(text), filepath.Join(dir, "server.yaml"), nil)
 				if err != nil {
 					t.Fatal(err)
 				}

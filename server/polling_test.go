@@ -46,7 +46,7 @@ func TestAProgramThatPollsItsRootsIsAFindingOnlyAfterTheRotationsWait(t *testing
 		m.Check(reported())
 
 		report(syncwire.RefusesNewChain + "unknown certificate authority")
-		m.Check(someLine(health.Pending(must(m.servers[0].healthState())), "nginx"))
+		m.Check(someLine(health.Pending(must(m.servers[0].examiner.healthState())), "nginx"))
 		m.Throughout(end.Add(-5*time.Second), quiet)
 		m.Within(10*time.Second, reported, m.inPhase(document.PhaseDistribute))
 	})

@@ -18,7 +18,7 @@ import (
 // haveKeys returns a condition: the chains of the agents and the servers have only keys of one type.
 func (m *testCA) haveKeys(want ca.KeyType) func() error {
 	return func() error {
-		all := [][]*x509.Certificate{m.servers[0].own().Chain, m.servers[1].own().Chain}
+		all := [][]*x509.Certificate{m.servers[0].state.own().Chain, m.servers[1].state.own().Chain}
 		for _, v := range m.svids() {
 			all = append(all, v.Chain)
 		}

@@ -58,7 +58,7 @@ func TestRelayNeedsTheBundleKeyAndOnlyReads(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world.World) {
 		m := threeReplicas(w)
 		first := m.servers[0]
-		own := first.own()
+		own := first.state.own()
 		staple := first.distributor.Endorse(own.Leaf())
 		call := func(staple []byte, method string) codes.Code {
 			admin := access.Caller{Name: alice, Role: roles.Admin}
@@ -71,7 +71,7 @@ func TestRelayNeedsTheBundleKeyAndOnlyReads(t *testing.T) {
 		for what, staple := range map[string][]byte{
 			"no endorsement":        nil,
 			"another key's":         endorsement.Staple(endorsement.Sign(must(ca.GenerateKey(ca.Ed25519)), own.Leaf(), false), nil),
-			"another certificate's": first.distributor.Endorse(m.servers[2].own().Leaf()),
+			"another certificate's": first.distributor.Endorse(m.servers[2].state.own().Leaf()),
 		} {
 			if code := call(staple, read); code != codes.PermissionDenied {
 				t.Errorf("with %s: %s", what, code)
@@ -86,7 +86,7 @@ func TestRelayNeedsTheBundleKeyAndOnlyReads(t *testing.T) {
 			}
 		}
 		serial := fmt.Sprintf("%x", own.Leaf().SerialNumber.Bytes())
-		must(first.authority.Revoker.Revoke(t.Context(), document.Revocation{Predicate: document.Predicate{Serial: serial}, Time: time.Now()}))
+		must(first.state.authority.Revoker.Revoke(t.Context(), document.Revocation{Predicate: document.Predicate{Serial: serial}, Time: time.Now()}))
 		time.Sleep(15 * time.Second)
 		if code := call(staple, read); code != codes.PermissionDenied {
 			t.Errorf("with a revoked certificate: %s", code)
@@ -103,7 +103,7 @@ func TestRelayKeepsTheCallersScope(t *testing.T) {
 				&adminv1.MintSVIDRequest{SpiffeId: id, Csr: requestFor(must(ca.GenerateKey(ca.P256)))}))
 		}
 		time.Sleep(5 * time.Second)
-		own := m.servers[0].own()
+		own := m.servers[0].state.own()
 		call := func(method string, response proto.Message) error {
 			return m.relayAs(own, m.servers[0].distributor.Endorse(own.Leaf()),
 				access.Caller{Name: sam, Role: roles.Scoped, Scopes: []string{"team"}}, method, new(emptypb.Empty), response)
@@ -139,7 +139,7 @@ func TestRelayVerifiesTheCalledReplica(t *testing.T) {
 			m.Replicas[1].Server():     "replica main-1 answers at its address",
 			other.Replicas[0].Server(): "cannot ask replica main-2",
 		} {
-			m.servers[2].statusRecords.SetAddresses(strings.Fields(addresses))
+			m.servers[2].state.statusRecords.SetAddresses(strings.Fields(addresses))
 			time.Sleep(2 * statusrecord.HeartbeatInterval)
 			m.Replicas[0].Do(func() {
 				told := ""

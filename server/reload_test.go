@@ -23,13 +23,13 @@ import (
 
 // edit replaces a text in the config file, or appends one.
 func (c *federatedCA) edit(old, text string) {
-	config := string(must(os.ReadFile(c.settings.file)))
+	config := string(must(os.ReadFile(c.state.settings.file)))
 	if old == "" {
 		config += text
 	} else {
 		config = strings.Replace(config, old, text, 1)
 	}
-	must(0, os.WriteFile(c.settings.file, []byte(config), 0o600))
+	must(0, os.WriteFile(c.state.settings.file, []byte(config), 0o600))
 }
 
 func (c *federatedCA) wantDrift(pattern string) {
@@ -49,14 +49,14 @@ func TestReloadAppliesRolesAndEndsStreams(t *testing.T) {
 	t.Parallel()
 	c := startFederated(t, t.TempDir(), "cluster.local", "")
 	c.await("revocations are loaded", func() bool {
-		_, sure := c.distributor.Revoked().Certificate(c.own().Leaf())
+		_, sure := c.distributor.Revoked().Certificate(c.state.own().Leaf())
 		return sure
 	})
 	c.edit("", "admins: ["+alice+"]\nviewers: ["+victor+"]\n"+teamScopes)
 	c.wantDrift(`config.unapplied .*a reload: admins, scopes, viewers\|`)
-	must(0, c.Reload()) // it also opens the listener
+	must(0, c.Reloader.Reload()) // it also opens the listener
 	named := `\"admins\":{\"added\":[\"` + alice + `\"],\"removed\":[]}`
-	if log := string(must(os.ReadFile(c.settings.AuditLog))); strings.Count(log, named) != 2 {
+	if log := string(must(os.ReadFile(c.state.settings.AuditLog))); strings.Count(log, named) != 2 {
 		t.Errorf("the intent and the outcome do not both name the new admin:\n%s", log)
 	}
 	c.wantDrift("")
@@ -75,7 +75,7 @@ func TestReloadAppliesRolesAndEndsStreams(t *testing.T) {
 	c.edit(victor, "")
 	c.edit(sam, victor)
 	c.edit("machines: [team-*]", "machines: [new-*]")
-	must(0, c.Reload())
+	must(0, c.Reloader.Reload())
 	for _, stream := range streams {
 		if err := stream.RecvMsg(new(emptypb.Empty)); status.Code(err) != codes.PermissionDenied {
 			t.Errorf("an open stream ended with %v", err)
@@ -105,7 +105,7 @@ func TestReloadAppliesAllOrNothing(t *testing.T) {
 	} {
 		text := "admins: [" + alice + "]\n" + more + "\n"
 		c.edit("", text)
-		if err := c.Reload(); err == nil || c.current() != c.settings {
+		if err := c.Reloader.Reload(); err == nil || c.state.current.Load() != c.state.settings {
 			t.Errorf("%s: the reload returned %v", more, err)
 		}
 		c.wantDrift(want)
@@ -117,9 +117,9 @@ func TestReloadAppliesAllOrNothing(t *testing.T) {
 		t.Errorf("the audit log has these refusals: %+v", got)
 	}
 	c.edit("", "jwt: {}\nprofile: {defaultTTL: 2h, backdate: 0s}\n")
-	must(0, c.Reload())
+	must(0, c.Reloader.Reload())
 	c.wantDrift(`config.unapplied has changes that need a restart: jwt, profile.backdate\|`)
-	must(0, os.WriteFile(c.settings.file, c.settings.source, 0o600))
+	must(0, os.WriteFile(c.state.settings.file, c.state.settings.source, 0o600))
 	c.wantDrift(`config.unapplied has changes that need a reload: profile.defaultTTL\|`)
 }
 
@@ -130,11 +130,11 @@ func TestReloadAddsAndRemovesAPeer(t *testing.T) {
 	c := startFederated(t, t.TempDir(), "west.example", "")
 	entry := "federation: [" + fetches("east.example", address, "bundleKey: '"+east.bundleOf("east.example").Pin+"'") + "]"
 	c.edit("", entry)
-	must(0, c.Reload())
-	c.await("the bundle is fetched", func() bool { return len(c.authority.Document().Federated) == 1 })
+	must(0, c.Reloader.Reload())
+	c.await("the bundle is fetched", func() bool { return len(c.state.authority.Document().Federated) == 1 })
 	c.edit(entry, "")
-	must(0, c.Reload())
-	c.await("the bundle is dropped", func() bool { return len(c.authority.Document().Federated) == 0 })
+	must(0, c.Reloader.Reload())
+	c.await("the bundle is dropped", func() bool { return len(c.state.authority.Document().Federated) == 0 })
 }
 
 func TestReloadAppliesLifetimes(t *testing.T) {
@@ -145,7 +145,7 @@ func TestReloadAppliesLifetimes(t *testing.T) {
 		m.configure("profile: {defaultTTL: 12h}", "lifetimes: {root: 1000h, issuer: 100h}")
 		for i, r := range m.Replicas {
 			r.WriteConfig()
-			m.Check(m.on(i, m.servers[i].Reload))
+			m.Check(m.on(i, m.servers[i].Reloader.Reload))
 		}
 		m.Check(m.rotateAt(0, rotationOf(document.KindRoot)))
 		time.Sleep(5 * time.Minute)
@@ -168,7 +168,7 @@ func TestAnAdminWhoStaysAtOneReplicaIsAFinding(t *testing.T) {
 		for i, want := range []string{"admins at replica main-1; admins at replica main-2", ": admins at replica main-2", ""} {
 			m.configure("admins: [" + []string{alice + ", " + sam, sam + ", " + alice}[i%2] + "]")
 			m.Replicas[i].WriteConfig()
-			m.Check(m.on(i, m.servers[i].Reload))
+			m.Check(m.on(i, m.servers[i].Reloader.Reload))
 			time.Sleep(health.Grace("config.differs") - time.Minute)
 			m.hasOnly("config.differs", "") // a rollout may be under way
 			time.Sleep(2 * time.Minute)
@@ -182,13 +182,13 @@ func TestAnAdminWhoStaysAtOneReplicaIsAFinding(t *testing.T) {
 func TestAChangedConfigMapWaitsForTheRollout(t *testing.T) {
 	t.Parallel()
 	c := startFederated(t, t.TempDir(), "cluster.local", "")
-	must(0, os.Symlink(".", filepath.Join(filepath.Dir(c.settings.file), "..data")))
+	must(0, os.Symlink(".", filepath.Join(filepath.Dir(c.state.settings.file), "..data")))
 	c.edit("", "auditStdout: true\n")
 	c.wantDrift("")
-	if pending := health.Pending(must(c.healthState())); someLine(pending, "need a restart: auditStdout") != nil {
+	if pending := health.Pending(must(c.examiner.healthState())); someLine(pending, "need a restart: auditStdout") != nil {
 		t.Errorf("the change is not pending: %q", pending)
 	}
 	long := time.Now().Add(-health.Grace("config.unapplied"))
-	must(0, os.Chtimes(c.settings.file, long, long))
+	must(0, os.Chtimes(c.state.settings.file, long, long))
 	c.wantDrift(`config.unapplied has changes that need a restart: auditStdout\|`)
 }

@@ -19,7 +19,7 @@ func TestAServerThatMissedARecoveryClosesItsPort(t *testing.T) {
 		storeWithOtherKey := func(later uint64) {
 			_, version, err := st.Load(t.Context())
 			m.Check(err)
-			doc := m.servers[0].authority.Document().Clone()
+			doc := m.servers[0].state.authority.Document().Clone()
 			doc.Version = version + later
 			m.Check(st.Replace(t.Context(), version, doc.Version, must(doc.Encode(other))))
 		}
@@ -30,7 +30,7 @@ func TestAServerThatMissedARecoveryClosesItsPort(t *testing.T) {
 		storeWithOtherKey(1 << 32)
 		m.Within(time.Minute, func() error {
 			for _, s := range m.servers {
-				if !errors.Is(s.readyToServe(), replica.ErrSuperseded) || !s.grpc.Stopping() {
+				if !errors.Is(s.readiness.readyToServe(), replica.ErrSuperseded) || !s.readiness.grpc.Stopping() {
 					return errors.New("a replica still serves")
 				}
 			}

@@ -23,7 +23,7 @@ const keySet = `{"keys": [{"kty": "EC", "crv": "P-256", "use": "sig", "kid": "a"
 // document or roots.pem.
 func TestInitCompletesAfterCrash(t *testing.T) {
 	dir := t.TempDir()
-	s, err := parseConfig([]byte(strings.Replace(minimal, "state/state.db", "state.db", 1)), filepath.Join(dir, "server.yaml"))
+	s, err := parseConfig([]byte(strings.Replace(minimal, "state/state.db", "state.db", 1)), filepath.Join(dir, "server.yaml"), nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -44,17 +44,17 @@ func TestInitCompletesAfterCrash(t *testing.T) {
 	if err := Init(t.Context(), s, &out); err != nil {
 		t.Fatal(err)
 	}
-	roots, err := os.ReadFile(s.RootsFile())
+	roots, err := os.ReadFile(s.Storage.RootsFile())
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := os.Remove(s.RootsFile()); err != nil { // as after a crash before roots.pem was written
+	if err := os.Remove(s.Storage.RootsFile()); err != nil { // as after a crash before roots.pem was written
 		t.Fatal(err)
 	}
 	if err := Init(t.Context(), s, &out); !errors.Is(err, store.ErrConflict) || !strings.Contains(err.Error(), "has been written") {
 		t.Errorf("without roots.pem: %v", err)
 	}
-	if again, err := os.ReadFile(s.RootsFile()); err != nil || !bytes.Equal(again, roots) {
+	if again, err := os.ReadFile(s.Storage.RootsFile()); err != nil || !bytes.Equal(again, roots) {
 		t.Errorf("roots.pem is not what it was: %v", err)
 	}
 	if err := Init(t.Context(), s, &out); !errors.Is(err, store.ErrConflict) || strings.Contains(err.Error(), "has been written") {
@@ -69,7 +69,7 @@ func TestD9InitWhereADocumentWasSeen(t *testing.T) {
 	for name, more := range map[string]func(t *testing.T, s *Settings){
 		"store lost":                 func(*testing.T, *Settings) {},
 		"store and sealing key lost": func(t *testing.T, s *Settings) { os.Remove(s.State.SealingKey) },
-		"mark damaged":               func(t *testing.T, s *Settings) { os.WriteFile(s.stateStore.MarkFile(), []byte("{}"), 0o600) },
+		"mark damaged":               func(t *testing.T, s *Settings) { os.WriteFile(s.Storage.store.MarkFile(), []byte("{}"), 0o600) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := configIn(t, t.TempDir(), "issuanceLog: log\n")
@@ -79,7 +79,7 @@ func TestD9InitWhereADocumentWasSeen(t *testing.T) {
 			if err := openAndClose(t, s); err != nil { // records the high-water mark
 				t.Fatal(err)
 			}
-			roots, err := os.ReadFile(s.RootsFile())
+			roots, err := os.ReadFile(s.Storage.RootsFile())
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -87,7 +87,7 @@ func TestD9InitWhereADocumentWasSeen(t *testing.T) {
 				os.Remove(s.State.SQLite + file)
 			}
 			more(t, s)
-			mark, err := os.ReadFile(s.stateStore.MarkFile())
+			mark, err := os.ReadFile(s.Storage.store.MarkFile())
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -96,16 +96,16 @@ func TestD9InitWhereADocumentWasSeen(t *testing.T) {
 					t.Errorf("%s: %v", what, err)
 				}
 			}
-			if now, err := os.ReadFile(s.stateStore.MarkFile()); err != nil || !bytes.Equal(now, mark) {
+			if now, err := os.ReadFile(s.Storage.store.MarkFile()); err != nil || !bytes.Equal(now, mark) {
 				t.Errorf("the mark is %s, %v", now, err)
 			}
-			if now, err := os.ReadFile(s.RootsFile()); err != nil || !bytes.Equal(now, roots) {
+			if now, err := os.ReadFile(s.Storage.RootsFile()); err != nil || !bytes.Equal(now, roots) {
 				t.Error("there are other roots")
 			}
 			if _, err := os.Stat(s.State.SealingKey); name == "store and sealing key lost" && err == nil {
 				t.Error("a sealing key was made")
 			}
-			if err := os.Rename(s.stateStore.MarkFile(), s.stateStore.MarkFile()+".old"); err != nil { // the operator deliberately starts over
+			if err := os.Rename(s.Storage.store.MarkFile(), s.Storage.store.MarkFile()+".old"); err != nil { // the operator deliberately starts over
 				t.Fatal(err)
 			}
 			if err := Init(t.Context(), s, t.Output()); err != nil {
@@ -119,14 +119,14 @@ func TestD9InitWhereADocumentWasSeen(t *testing.T) {
 // wrong, and that Init does so if it is missing.
 func TestAnotherSealingKey(t *testing.T) {
 	dir := t.TempDir()
-	s, err := parseConfig([]byte(strings.Replace(minimal, "state/state.db", "state.db", 1)), filepath.Join(dir, "server.yaml"))
+	s, err := parseConfig([]byte(strings.Replace(minimal, "state/state.db", "state.db", 1)), filepath.Join(dir, "server.yaml"), nil)
 	if err != nil {
 		t.Fatal(err)
 	}
 	if err := Init(t.Context(), s, io.Discard); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.Remove(s.RootsFile()); err != nil { // as on a new server
+	if err := os.Remove(s.Storage.RootsFile()); err != nil { // as on a new server
 		t.Fatal(err)
 	}
 	if err := os.WriteFile(filepath.Join(dir, "jwks.json"), []byte(keySet), 0o600); err != nil {
@@ -154,7 +154,7 @@ func TestAnotherSealingKey(t *testing.T) {
 func TestInitNamesAMissingDirectory(t *testing.T) {
 	dir := t.TempDir()
 	config := "trustDomain: td\nstate: {sqlite: a/state.db, sealingKey: b/state.key}\nauditLog: c/audit.jsonl\n"
-	s := must(parseConfig([]byte(config), filepath.Join(dir, "server.yaml")))
+	s := must(parseConfig([]byte(config), filepath.Join(dir, "server.yaml"), nil))
 	for _, c := range []struct{ key, sub string }{{"state.sqlite", "a"}, {"state.sealingKey", "b"}, {"auditLog", "c"}} {
 		missing := filepath.Join(dir, c.sub)
 		want := c.key + ": the directory " + missing + " does not exist; create it"

@@ -77,7 +77,7 @@ func invalidFiles(methods map[string]error, others []InvalidFile, parent *source
 	}
 	all = append(all, others...)
 	if parent != nil && parent.Files != nil {
-		dir := pluggedFiles(&IssuerConfig{CACerts: parent.Files.CACerts, TLS: parent.Files.TLS})
+		dir := pluggedIn(&IssuerConfig{CACerts: parent.Files.CACerts, TLS: parent.Files.TLS})
 		if _, err := plugged.Read(dir.Dir, dir.Layout); err != nil {
 			all = append(all, InvalidFile{"parent.files", "signs no issuer until it is corrected", err})
 		}

@@ -87,7 +87,7 @@ func (s *sharedRoot) write(path, text string) {
 func (s *sharedRoot) replaceIssuer() {
 	next := pkitest.New(s.t, "next", s.root)
 	s.plug(next)
-	s.await("the issuer is replaced", func() bool { return s.own().Leaf().CheckSignatureFrom(next.Cert) == nil })
+	s.await("the issuer is replaced", func() bool { return s.state.own().Leaf().CheckSignatureFrom(next.Cert) == nil })
 }
 
 // signedBy returns an SVID with a recent attestation, as a renewal needs it.
@@ -127,10 +127,10 @@ func (s *sharedRoot) agent(withPin bool) *agentOf {
 	roots := filepath.Join(s.t.TempDir(), "roots.pem")
 	s.write(roots, pkitest.PEM(s.root))
 	if withPin {
-		s.write(roots+".pin", string(must(os.ReadFile(s.settings.RootsFile()+".pin"))))
+		s.write(roots+".pin", string(must(os.ReadFile(s.state.settings.Storage.RootsFile()+".pin"))))
 	}
 	a := &agentOf{log: new(strings.Builder), Config: client.Config{
-		Domain: s.settings.domain, ID: must(trust.ParseID(workloadID)), Roots: client.RootsFile(roots),
+		Domain: s.state.settings.Storage.domain, ID: must(trust.ParseID(workloadID)), Roots: client.RootsFile(roots),
 		Token: func(context.Context) (string, error) { return "secret", nil },
 	}}
 	a.files = client.PinnedTrustConfig{
@@ -149,7 +149,7 @@ func (s *sharedRoot) issue(c *agentOf, server string) error {
 // wantTrusted checks that an agent sends its token to the real server, which finds it malformed.
 func (s *sharedRoot) wantTrusted(c *agentOf) {
 	s.t.Helper()
-	err := s.issue(c, s.listener.Addr().String())
+	err := s.issue(c, s.listeners.issuance.Addr().String())
 	if r, ok := errors.AsType[*client.Refused](err); !ok || r.Reason != "TOKEN_MALFORMED" {
 		s.t.Errorf("with the real server: %v", err)
 	}
@@ -200,7 +200,7 @@ func TestOnlyOwnIssuersMakeAdminsAndRenewals(t *testing.T) {
 		svid := signedBy(workloadID, chain...)
 		c.Token = nil
 		c.Current = func() *trust.Identity { return svid }
-		return s.issue(c, s.listener.Addr().String())
+		return s.issue(c, s.listeners.issuance.Addr().String())
 	}
 	for _, when := range []string{"at first", "with a new issuer"} {
 		for name, chain := range s.others {
@@ -230,7 +230,7 @@ func TestClientsSendNothingToAServerOfAnotherCA(t *testing.T) {
 	_, otherKey, _ := ed25519.GenerateKey(rand.Reader)
 	endorsements := map[string]endorsement.Func{
 		"none":   nil,
-		"a copy": func(*x509.Certificate) []byte { return s.distributor.Endorse(s.own().Leaf()) },
+		"a copy": func(*x509.Certificate) []byte { return s.distributor.Endorse(s.state.own().Leaf()) },
 		"its own key": func(leaf *x509.Certificate) []byte {
 			return endorsement.Staple(endorsement.Sign(otherKey, leaf, false), nil)
 		},
@@ -260,7 +260,7 @@ func TestClientsSendNothingToAServerOfAnotherCA(t *testing.T) {
 				"an admin":                   adminErr,
 				"join with a token":          tryJoin(join.Options{Token: token}, o.addr),
 				"join with roots": tryJoin(join.Options{
-					Method: "ci", OIDCToken: oidc, ServerRoots: s.settings.RootsFile(),
+					Method: "ci", OIDCToken: oidc, ServerRoots: s.state.settings.Storage.RootsFile(),
 				}, o.addr),
 				"join with a pin": tryJoin(join.Options{
 					Method: "ci", OIDCToken: oidc, CAPin: s.distributor.ServerPin(),
@@ -283,7 +283,7 @@ func TestClientsSendNothingToAServerOfAnotherCA(t *testing.T) {
 	conn := must(adminclient.Dial(admin, s.address()))
 	defer conn.Close()
 	s.wantCaller(conn, alice+" admin")
-	if err := tryJoin(join.Options{Token: token}, s.listener.Addr().String()); err != nil {
+	if err := tryJoin(join.Options{Token: token}, s.listeners.issuance.Addr().String()); err != nil {
 		t.Error(err)
 	}
 }
@@ -326,7 +326,7 @@ func TestClientsWithoutAPinWarn(t *testing.T) {
 	}
 	c := s.agent(true)
 	s.write(c.files.RootsFile+".pin", "damaged")
-	if err := s.issue(c, s.listener.Addr().String()); !strings.Contains(fmt.Sprint(err), "pin: invalid CA pin") {
+	if err := s.issue(c, s.listeners.issuance.Addr().String()); !strings.Contains(fmt.Sprint(err), "pin: invalid CA pin") {
 		t.Errorf("with a damaged pin file: %v", err)
 	}
 

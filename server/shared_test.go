@@ -31,10 +31,10 @@ func TestStoreThatFlaps(t *testing.T) {
 	followed := func() {
 		t.Helper()
 		var version uint64
-		if err := replica.Change(t.Context(), other, srv.sealer, func(next *document.Document) error { version = next.Version; return nil }); err != nil {
+		if err := replica.Change(t.Context(), other, srv.state.sealer, func(next *document.Document) error { version = next.Version; return nil }); err != nil {
 			t.Fatal(err)
 		}
-		wait.Until(t, "the change is followed", func() bool { return srv.authority.Document().Version >= version })
+		wait.Until(t, "the change is followed", func() bool { return srv.state.authority.Document().Version >= version })
 	}
 	left := changes
 	wait.Until(t, "changes are followed: without Watch each of them takes 10 s", func() bool { followed(); left--; return left == 0 })
@@ -43,12 +43,12 @@ func TestStoreThatFlaps(t *testing.T) {
 	files := openFiles(t)
 	for range flaps {
 		over.Cut()
-		srv.authority.Wake()
-		wait.Until(t, "it is noticed", func() bool { _, why := srv.authority.Fresh(); return why != nil })
-		if _, err := srv.authority.Signing.Issuer(); err != nil {
+		srv.state.authority.Wake()
+		wait.Until(t, "it is noticed", func() bool { _, why := srv.state.authority.Fresh(); return why != nil })
+		if _, err := srv.state.authority.Signing.Issuer(); err != nil {
 			t.Errorf("while the store is out of reach: %v", err)
 		}
-		if err := srv.ready(); err != nil {
+		if err := srv.readiness.ready(); err != nil {
 			t.Errorf("while the store is out of reach it is not ready: %v", err)
 		}
 		over.Mend()

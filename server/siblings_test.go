@@ -33,7 +33,7 @@ func startSiblings(w *world.World, eastIssuer, westIssuer *world.Source) (east, 
 	east.declare(east.entry(), west.entry())
 	west.declare(east.entry(), west.entry())
 	until := time.Now().Add(30 * day)
-	must(east.servers[0].authority.Revoker.Revoke(w.T.Context(), document.Revocation{
+	must(east.servers[0].state.authority.Revoker.Revoke(w.T.Context(), document.Revocation{
 		Predicate: document.Predicate{Serial: "01"}, Time: time.Now(), Until: &until, Actor: "test",
 	}))
 	east.Within(2*time.Minute, east.enforces(eastIssuer), west.enforces(eastIssuer), allAccept(east, west),
@@ -89,7 +89,7 @@ func (m *testCA) finds(parts ...string) func() error {
 func (m *testCA) signsWith(s *world.Source) func() error {
 	return func() error {
 		for _, server := range m.servers {
-			if !server.authority.Signing.InUse().Certificate().Equal(s.Signer.Cert) {
+			if !server.state.authority.Signing.InUse().Certificate().Equal(s.Signer.Cert) {
 				return fmt.Errorf("a server does not sign with %s", s.Name)
 			}
 		}
@@ -207,7 +207,7 @@ func TestALostSiblingNeverLiftsRevocations(t *testing.T) {
 
 			t.Log("the servers lose their caches")
 			for _, s := range east.servers {
-				for _, file := range must(filepath.Glob(filepath.Join(s.settings.State.Dir, "sibling-*"))) {
+				for _, file := range must(filepath.Glob(filepath.Join(s.state.settings.State.Dir, "sibling-*"))) {
 					east.Check(os.Remove(file))
 				}
 			}

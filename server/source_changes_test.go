@@ -138,7 +138,7 @@ func TestKeptKeyOfAReplacedIssuerIsRemoved(t *testing.T) {
 		renewed := issuerUnder(w, old.Root, "another middle")
 		m.supply(renewed)
 		m.Within(2*sourceTTL, func() error {
-			if m.servers[1].authority.Signing.InUse().SKI() != pki.ID(renewed.Signer.Cert) {
+			if m.servers[1].state.authority.Signing.InUse().SKI() != pki.ID(renewed.Signer.Cert) {
 				return errors.New("the new issuer does not sign")
 			}
 			return nil
@@ -346,7 +346,7 @@ func TestReplaceConfigErrors(t *testing.T) {
 		"{root: ab, with: generate, trustDomain: a, share: 101}":          "share: 101",
 		"{root: ab, with: generate, trustDomain: a, reason: compromised}": "reason: a migration can only have `now`",
 	} {
-		_, err := parseConfig([]byte(minimal+"rotation: {replace: "+text+"}"), "/c/server.yaml")
+		_, err := parseConfig([]byte(minimal+"rotation: {replace: "+text+"}"), "/c/server.yaml", nil)
 		if err == nil || !strings.Contains(err.Error(), "rotation.replace."+want) {
 			t.Errorf("%s: got %v; want %q", text, err, want)
 		}
@@ -364,7 +364,7 @@ func TestChangedKeyStoreNamesTheStepsAndLosesNothing(t *testing.T) {
 				defer m.Always(m.podsWork)()
 				m.Replicas[1].Stop()
 				m.Source = newSource(w, kind, "new")
-				before := m.servers[0].authority.Document().KeyRefs()
+				before := m.servers[0].state.authority.Document().KeyRefs()
 				err := m.Replicas[1].Start()
 				for _, part := range []string{"former value of `keys` under `previous.keys`", "`chancery rotate start --root`"} {
 					if err == nil || !strings.Contains(err.Error(), part) {

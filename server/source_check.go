@@ -41,7 +41,7 @@ func (s *Sources) CheckKeys(doc *document.Document, td trust.Domain, now time.Ti
 
 // MayBringRoot reports whether a server with these sources may replace or renew an expired root by itself.
 func (s *Sources) MayBringRoot(now time.Time) bool {
-	if p := pluggedFiles(s.config.Issuer); p != nil {
+	if p := pluggedIn(s.config.Issuer); p != nil {
 		set, err := plugged.Read(p.Dir, p.Layout)
 		if err != nil || advice.ExpiredRoots(set.Roots, now) == nil { // the files may be out of sight
 			return true

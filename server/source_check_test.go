@@ -47,7 +47,7 @@ func TestPreviousIssuerSignsUntilItIsReplaced(t *testing.T) {
 					m.Replicas[i].Stop()
 					next.Supply(nil, m.Replicas[i])
 					m.startReplica(i)
-					m.Within(10*time.Second, m.servers[i].ready)
+					m.Within(10*time.Second, m.servers[i].readiness.ready)
 					m.restart()
 				}
 				m.Within(4*sourceTTL, m.trustsOnly(pki.ID(next.Root.Cert)), m.inPhase(""),
@@ -92,8 +92,8 @@ func TestSourcesThatWouldStopTheServers(t *testing.T) {
 			{"", "{previous: {parents: {}}}", "parents"},
 			{"", "{rotation: {replace: {root: ab}}}", "rotation.replace.with"},
 		} {
-			doc := m.servers[0].authority.Document().Clone()
-			td := m.servers[0].settings.domain
+			doc := m.servers[0].state.authority.Document().Clone()
+			td := m.servers[0].state.settings.Storage.domain
 			must(doc.Active(td, document.KindIssuer)).KeyRef = c.keyRef
 			sources, err := ParseSources([]byte(fill(c.config)), nil)
 			if err == nil {

@@ -52,9 +52,9 @@ func TestCompromiseAwaitsItsIssuer(t *testing.T) {
 			}
 			return nil
 		})
-		csr := must(s.authority.Requests.ForAdmin(ctx, "test", "", false))
-		checkRefusal(t, s.authority.Importer.Import(ctx, "test", must(old.Sign(ctx, csr))), "removes as compromised")
-		m.Check(s.authority.Importer.Import(ctx, "test", must(next.Sign(ctx, csr))))
+		csr := must(s.state.authority.Requests.ForAdmin(ctx, "test", "", false))
+		checkRefusal(t, s.state.authority.Importer.Import(ctx, "test", must(old.Sign(ctx, csr))), "removes as compromised")
+		m.Check(s.state.authority.Importer.Import(ctx, "test", must(next.Sign(ctx, csr))))
 		m.Within(sourceTTL, m.trustsOnly(pki.ID(next.Root.Cert)))
 	})
 }
@@ -68,13 +68,13 @@ func TestRenewalDuringACompromiseKeepsTheTaint(t *testing.T) {
 		m := startFrom(w, old)
 		s := m.servers[0]
 		ctx := t.Context()
-		stolen := s.authority.Signing.InUse().Certificate()
+		stolen := s.state.authority.Signing.InUse().Certificate()
 		m.Check(m.rotateAt(0, planner.Request{
 			Kind: document.KindIssuer, Reason: document.ReasonCompromised,
 			NewRoot: planner.NewRoot{Certificate: next.Root.Cert},
 		}))
 		time.Sleep(time.Until(stolen.NotBefore.Add(stolen.NotAfter.Sub(stolen.NotBefore) * 2 / 5)))
-		m.Check(s.authority.Importer.Import(ctx, "test", must(old.Sign(ctx, must(s.authority.Requests.ForAdmin(ctx, "test", "", false))))))
+		m.Check(s.state.authority.Importer.Import(ctx, "test", must(old.Sign(ctx, must(s.state.authority.Requests.ForAdmin(ctx, "test", "", false))))))
 		m.Within(time.Minute, func() error {
 			if x := m.state().Succession().Predecessor(); x.ID == pki.ID(stolen) {
 				return fmt.Errorf("the predecessor is still %s", x.ID)
@@ -82,11 +82,11 @@ func TestRenewalDuringACompromiseKeepsTheTaint(t *testing.T) {
 			return nil
 		})
 		abort := func() error {
-			return phases.Abort(s.authority.Document().Clone(), s.settings.domain, "test", time.Now())
+			return phases.Abort(s.state.authority.Document().Clone(), s.state.settings.Storage.domain, "test", time.Now())
 		}
 		checkRefusal(t, abort(), "the rotation has to finish")
 
-		m.Check(s.authority.Importer.Import(ctx, "test", must(next.Sign(ctx, must(s.authority.Requests.ForAdmin(ctx, "test", "", false))))))
+		m.Check(s.state.authority.Importer.Import(ctx, "test", must(next.Sign(ctx, must(s.state.authority.Requests.ForAdmin(ctx, "test", "", false))))))
 		m.Within(4*sourceTTL, m.trustsOnly(pki.ID(next.Root.Cert)), m.inPhase(""))
 		checkRefusal(t, m.state().Taints().CheckUntainted(stolen), "given up as compromised")
 	})

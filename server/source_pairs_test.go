@@ -87,7 +87,7 @@ func (p *sourcePair) run(w *world.World) {
 		p.release()
 		switch {
 		case phase == document.PhaseDistribute && p.to.Kind == "offline":
-			a := p.servers[1].authority
+			a := p.servers[1].state.authority
 			p.Check(a.Importer.Import(t.Context(), "test", must(p.to.Sign(t.Context(), must(a.Requests.ForAdmin(t.Context(), "test", "", false))))))
 		case phase == document.PhaseActivate && p.reason == "compromise":
 			p.refusesTheTaintedKey(controller.Change{What: "rollback"})

@@ -133,7 +133,7 @@ func TestEachRootHasItsOwnRequest(t *testing.T) {
 		time.Sleep(time.Minute)
 		request := func(root string) (der []byte) {
 			m.Check(m.on(1, func() (err error) {
-				der, err = m.servers[1].authority.Requests.ForAdmin(t.Context(), "test", root, false)
+				der, err = m.servers[1].state.authority.Requests.ForAdmin(t.Context(), "test", root, false)
 				return err
 			}))
 			return der
@@ -152,7 +152,7 @@ func TestEachRootHasItsOwnRequest(t *testing.T) {
 			t.Fatal("the old issuer was not renewed, or the request has changed")
 		}
 		chain := must(offline.Sign(t.Context(), der))
-		m.Check(m.on(1, func() error { return m.servers[1].authority.Importer.Import(t.Context(), "test", chain) }))
+		m.Check(m.on(1, func() error { return m.servers[1].state.authority.Importer.Import(t.Context(), "test", chain) }))
 		m.Within(30*time.Minute, m.trustsOnly(pki.ID(offline.Root.Cert)), m.inPhase(""))
 	})
 }
@@ -208,7 +208,7 @@ func TestReadmit(t *testing.T) {
 				source.Lifetime = 20 * time.Minute
 				m := startFrom(w, source)
 				forgetTheft := func(d *document.Document) error {
-					state := d.Of(m.servers[0].settings.domain)
+					state := d.Of(m.servers[0].state.settings.Storage.domain)
 					for i := range state.Past {
 						state.Past[i].Theft = nil
 						state.Past[i].Exposed = nil
@@ -222,7 +222,7 @@ func TestReadmit(t *testing.T) {
 				}))
 				m.Within(5*time.Minute, m.inPhase(""))
 				if c.bare {
-					m.Check(m.on(0, func() error { return m.servers[0].authority.Change(t.Context(), forgetTheft) }))
+					m.Check(m.on(0, func() error { return m.servers[0].state.authority.Change(t.Context(), forgetTheft) }))
 				}
 				checkRefusal(t, m.changeAt(0, readmit), c.early)
 				checkRefusal(t, m.rotateTo(source.RootFile()), "given up as compromised")

@@ -38,7 +38,7 @@ func TestSavedKey(t *testing.T) {
 				m.createFrom(source)
 				m.startReplicas()
 				r := m.Replicas[0]
-				saved := must(os.ReadFile(m.settings(0).SavedKeys()))
+				saved := must(os.ReadFile(m.settings(0).Storage.SavedKeys()))
 				if bytes.Contains(saved, []byte("PRIVATE KEY")) || m.keeps(source, false)() != nil {
 					t.Error("the key is not sealed, or it is in the document, and so in exports")
 				}
@@ -59,7 +59,7 @@ func TestSavedKey(t *testing.T) {
 func TestSavedKeyIsRemoved(t *testing.T) {
 	sourceTest(t, true, func(t *testing.T, w *world.World) {
 		m := startFrom(w, newSource(w, "files", "company"))
-		file := m.settings(0).SavedKeys()
+		file := m.settings(0).Storage.SavedKeys()
 		isSaved := func(want bool) func() error {
 			return func() error {
 				if _, err := os.Stat(file); (err == nil) != want {

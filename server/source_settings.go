@@ -120,9 +120,9 @@ func (s *Sources) followed() sources.Followed {
 
 // plugged returns the plugged-in files together with the previous ones, or nil.
 func (s *Sources) plugged() *authority.Plugged {
-	p := pluggedFiles(s.config.Issuer)
+	p := pluggedIn(s.config.Issuer)
 	if p != nil {
-		p.Previous = pluggedFiles(s.config.Previous.Issuer)
+		p.Previous = pluggedIn(s.config.Previous.Issuer)
 	}
 	return p
 }

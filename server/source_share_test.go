@@ -45,7 +45,7 @@ func TestAShareWithAnExternalRoot(t *testing.T) {
 					Partial: &document.Portion{Namespaces: []string{"canary"}},
 				}))
 				if to.Kind == "offline" {
-					a := m.servers[1].authority
+					a := m.servers[1].state.authority
 					m.Check(a.Importer.Import(t.Context(), "test", must(to.Sign(t.Context(), must(a.Requests.ForAdmin(t.Context(), "test", "", false))))))
 				}
 				m.Within(2*sourceTTL, m.inPhase(document.PhaseIssue))

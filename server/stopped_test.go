@@ -47,15 +47,16 @@ func TestRulesThatDifferAfterARolloutAreAFinding(t *testing.T) {
 func TestOnlyRulesAreCompared(t *testing.T) {
 	rules := func(host, more string) map[string]any {
 		const base = "trustDomain: td\nstate: {sqlite: s/db, sealingKey: k/key}\nauditLog: audit\n"
-		return must(parseConfig([]byte(base+more), "/"+host+"/server.yaml")).rules()
+		return sharedRules(must(parseConfig([]byte(base+more), "/"+host+"/server.yaml", []Extension{testExtension{}})))
 	}
-	const files = "policy: {files: [p]}\nclusters: [{name: c, issuer: 'https://i', audiences: [a], jwksFile: j}]"
+	const files = "layer: {files: [p]}\nclusters: [{name: c, issuer: 'https://i', audiences: [a], jwksFile: j}]"
 	for _, c := range [][3]string{
 		{files, files, ""},
 		{"", "listen: 10.0.0.1:1\nserverNames: [b]\nauditStdout: true\nmachines: {servers: ['b:1']}", ""},
 		{"", "lifetimes: {issuer: 168h}\nminTLSVersion: '1.3'", ""},
 		{"jwt: {ttl: 120s}\nprofile: {idPaths: [/a, /b]}", "jwt: {ttl: 2m}\nprofile: {idPaths: [/b, /a]}", ""},
 		{"", "jwt: {}", "jwt"},
+		{"layer: {mode: a}", "layer: {mode: b}", "layer"},
 		{"machines: {purgeAfter: 48h}", "", "machines"},
 		{files, strings.Replace(files, "[a]", "[b]", 1), "clusters"},
 	} {
@@ -64,7 +65,7 @@ func TestOnlyRulesAreCompared(t *testing.T) {
 			_, digest := ruleDigest(key, value)
 			digests = append(digests, digest)
 		}
-		if got := strings.Join(differingRules(rules("a", c[0]), digests), " "); got != c[2] {
+		if got := strings.Join(differingRules(NewConfig([]Extension{testExtension{}}), rules("a", c[0]), digests), " "); got != c[2] {
 			t.Errorf("%q: %q differ", c, got)
 		}
 	}
@@ -73,8 +74,7 @@ func TestOnlyRulesAreCompared(t *testing.T) {
 func TestAllRulesFitAStatusRecord(t *testing.T) {
 	facts := replicaFacts{Changed: time.Now().Unix(), Backup: time.Time{}.Unix()}
 	names := map[string]bool{}
-	for field := range reflect.TypeFor[Config]().Fields() {
-		key, _, _ := strings.Cut(field.Tag.Get("json"), ",")
+	for _, key := range append(config.Keys(new(Config)), "policy", "mesh", "linkerd") { // see mesh/meshserver's TestKeys
 		name, digest := ruleDigest(key, true)
 		if names[name] {
 			t.Errorf("%s has the name of another key", key)
@@ -96,14 +96,14 @@ func TestStoppedBackupsAreAFinding(t *testing.T) {
 		m.create()
 		s := m.settings(0)
 		for range 20 {
-			s.RecordBackup(nil)
+			s.Backups.RecordBackup(nil)
 			time.Sleep(15 * time.Minute)
 		}
 		time.Sleep(minBackupPause)
 		m.startReplicas()
 		const id, stopped = "backup.stopped", "have stopped"
 		m.hasOnly(id, stopped)
-		s.RecordBackup(nil)
+		s.Backups.RecordBackup(nil)
 		m.hasOnly(id, "")
 		for _, c := range []struct {
 			hoursAgo []time.Duration
@@ -118,16 +118,16 @@ func TestStoppedBackupsAreAFinding(t *testing.T) {
 			{[]time.Duration{28, 27, 26, 25}, ""},
 			{[]time.Duration{30, 29, 28, 27}, stopped},
 		} {
-			w.Check(os.Remove(s.backupTimesFile()))
+			w.Check(os.Remove(s.Backups.timesFile))
 			m.hasOnly(id, "")
 			var times []time.Time
 			for _, n := range c.hoursAgo {
 				times = append(times, time.Now().Add(-n*time.Hour))
 			}
-			w.Check(os.WriteFile(s.backupTimesFile(), must(json.Marshal(times)), 0o600))
+			w.Check(os.WriteFile(s.Backups.timesFile, must(json.Marshal(times)), 0o600))
 			m.hasOnly(id, c.want)
 		}
-		moved := m.settings(1).backupRecord()
+		moved := m.settings(1).Backups.lastFile
 		w.Check(os.WriteFile(moved, nil, 0o600))
 		w.Check(os.Chtimes(moved, time.Now(), time.Now()))
 		time.Sleep(2 * statusrecord.HeartbeatInterval)
@@ -140,7 +140,7 @@ func TestALastingFailureInTheBackgroundIsAFinding(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world.World) {
 		m := newCA(w, "main", 1)
 		m.create()
-		roots := m.settings(0).RootsFile()
+		roots := m.settings(0).Storage.RootsFile()
 		w.Check(os.Remove(roots))
 		w.Check(os.Mkdir(roots, 0o700))
 		m.startReplicas()
@@ -171,7 +171,7 @@ func TestAnUnansweringReplicaIsAFindingOnceItMissesAHeartbeat(t *testing.T) {
 			return findings, told
 		}
 		ip := m.Replicas[2].Addr.String()
-		m.servers[2].statusRecords.SetAddresses([]string{ip + ":1", ip + ":2"}) // as behind NAT
+		m.servers[2].state.statusRecords.SetAddresses([]string{ip + ":1", ip + ":2"}) // as behind NAT
 		for range 20 {
 			time.Sleep(7 * time.Second)
 			if findings, _ := survey(); strings.Contains(findings, "replica.") {

@@ -114,7 +114,7 @@ func TestInitAuditsTheMigrationWhenItAddsAnIssuanceLog(t *testing.T) {
 	dir := t.TempDir()
 	s := configIn(t, dir, "issuanceLog: ''\n")
 	must(0, Init(t.Context(), s, t.Output()))
-	stored := must(s.OpenState(t.Context()))
+	stored := must(s.Storage.OpenState(t.Context()))
 	must(0, replica.Change(t.Context(), stored.Store, stored.Sealer, func(d *document.Document) error {
 		d.Format = 13
 		return nil
@@ -135,6 +135,17 @@ func (m *testCA) unsupportedAgents() (all []health.Finding) {
 		all = health.Judge(must(status.StateOf(must(m.servers[0].report.Status("test")))))
 	})
 	return slices.DeleteFunc(all, func(f health.Finding) bool { return f.ID != "agent.unsupported" })
+}
+
+// dialPeer connects to another CA with a certificate. Unlike a server, it does not check the other side.
+func (s *testCA) dialPeer(peer *testCA, cert tls.Certificate) *grpc.ClientConn {
+	return must(grpc.NewClient("passthrough:///"+peer.Replicas[0].Server(),
+		grpc.WithContextDialer(func(ctx context.Context, to string) (net.Conn, error) {
+			return s.visitor.Dial(ctx, "tcp", to)
+		}),
+		grpc.WithTransportCredentials(credentials.NewTLS(&tls.Config{
+			InsecureSkipVerify: true, Certificates: []tls.Certificate{cert},
+		}))))
 }
 
 // syncAsOldAgent opens a stream as an agent of 0.8.0 does, and again after that agent's longest backoff.
@@ -213,6 +224,18 @@ func TestStatusIsCriticalWhileAnUnsupportedAgentRuns(t *testing.T) {
 	})
 }
 
+// recordedMesh takes the mesh's groups as they are written. In mesh/meshserver, the test of the same name shows that
+// the real ones encode alike.
+type recordedMesh struct {
+	Policy map[string]any `json:"policy,omitempty"`
+	Mesh   map[string]any `json:"mesh,omitempty"`
+}
+
+func (recordedMesh) NewConfig() ExtensionConfig { return new(recordedMesh) }
+func (recordedMesh) Paths() []*string          { return nil }
+
+func (recordedMesh) Parse(ParseEnv, *Needs) (ExtensionSettings, error) { return nil, nil }
+
 // Replicas of two releases compare these during an upgrade, so an equal config must give the digests of 0.9.0.
 func TestDigestsMatchTheLastRelease(t *testing.T) {
 	const base = "trustDomain: td\nstate: {sqlite: s/db, sealingKey: k/key}\nauditLog: audit\n"
@@ -235,9 +258,9 @@ mesh: {clusters: [{name: c}], passthrough: false, ztunnel: {singleCluster: true}
 			"/JPY3K/c OAXgROjW VwnX57qT 0wy9vyvb 8zCkWjoR gjQqiATF GQD31Kpg IkYku089 " +
 			"admins=3defe132a55494e9 viewers=cc901885edd6c330 scopes=67584c0f0286ac73 federation=b7216580e29672c1",
 	} {
-		s := must(parseConfig([]byte(base+config), "/etc/server.yaml"))
-		_, facts := (&sharedConfig{core: &core{settings: s}}).own()
-		if got := facts.Rules + strings.Join(s.sharedDigests(), " "); got != want {
+		s := must(parseConfig([]byte(base+config), "/etc/server.yaml", []Extension{recordedMesh{}}))
+		_, facts := (&sharedConfig{current: func() *Settings { return s }}).own()
+		if got := facts.Rules + strings.Join(sharedDigests(s), " "); got != want {
 			t.Errorf("the digests of\n%s\nare %q; want %q", config, got, want)
 		}
 	}

@@ -248,7 +248,9 @@ func (m *testCA) activeIssuer() string {
 	return must(m.document().Active(m.domain(), document.KindIssuer)).ID
 }
 
-func (m *testCA) issuerExpiry() time.Time { return m.servers[0].authority.Signing.InUse().NotAfter() }
+func (m *testCA) issuerExpiry() time.Time {
+	return m.servers[0].state.authority.Signing.InUse().NotAfter()
+}
 
 // phase returns the phase of the current rotation, or nothing.
 func (m *testCA) phase() document.Phase {
@@ -262,7 +264,7 @@ func (m *testCA) phase() document.Phase {
 func (m *testCA) leaders() (all []int) {
 	for i, s := range m.servers {
 		m.Replicas[i].Do(func() {
-			if s.authority.IsLeader() {
+			if s.state.authority.IsLeader() {
 				all = append(all, i)
 			}
 		})

@@ -30,7 +30,7 @@ func TestExpiredRoot(t *testing.T) {
 	r.start(names.FirstServer)
 	valid := must(must(r.document().Active(r.c.Domain, document.KindRoot)).X509())
 	var expired *x509.Certificate
-	st := must(r.settings("reader").OpenState(t.Context()))
+	st := must(r.settings("reader").Storage.OpenState(t.Context()))
 	defer st.Store.Close()
 	r.check(replica.Change(t.Context(), st.Store, st.Sealer, func(next *document.Document) error {
 		root := must(next.Active(r.c.Domain, document.KindRoot))

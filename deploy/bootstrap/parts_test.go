@@ -19,7 +19,7 @@ func (r *release) largeState() {
 	ctx := r.Context()
 	secrets := r.api.Client.CoreV1().Secrets(r.c.BackupNamespace)
 	const machines = 30
-	st := must(r.settings("reader").OpenState(ctx))
+	st := must(r.settings("reader").Storage.OpenState(ctx))
 	defer st.Store.Close()
 	table := must(rows.Open(ctx, rows.Config{
 		Replica: must(replica.Open(ctx,

@@ -19,7 +19,6 @@ import (
 	"github.com/chancery-project/chancery/internal/infile"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/kube/names"
-	"github.com/chancery-project/chancery/server"
 	"github.com/chancery-project/chancery/trust/endorsement"
 )
 

@@ -13,7 +13,7 @@ import (
 )
 
 func (r *release) enroll(name string) {
-	st := must(r.settings("reader").OpenState(r.Context()))
+	st := must(r.settings("reader").Storage.OpenState(r.Context()))
 	defer st.Store.Close()
 	r.check(replica.Change(r.Context(), st.Store, st.Sealer, func(next *document.Document) error {
 		put(&next.Machines, name, &document.Machine{UID: name, Enrolled: time.Now().Add(time.Hour)})

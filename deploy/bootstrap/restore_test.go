@@ -167,28 +167,28 @@ func (r *release) start(name string) {
 	r.Helper()
 	s := r.settings(name)
 	r.check(Init(r.Context(), s, nil, io.Discard))
-	st := must(s.OpenState(r.Context()))
+	st := must(s.Storage.OpenState(r.Context()))
 	defer st.Store.Close()
-	must(server.FirstIssuanceLog(s.IssuanceLog, authority.Config{Domain: s.Domain(), Replica: name}, st.Document))
-	audit := must(s.OpenAuditLog())
+	must(server.FirstIssuanceLog(s.IssuanceLog, authority.Config{Domain: s.Storage.Domain(), Replica: name}, st.Document))
+	audit := must(s.Storage.OpenAuditLog())
 	log, listed, err := server.OpenIssuanceLog(s.IssuanceLog, audit, slog.New(slog.DiscardHandler))
 	r.check(err)
 	defer log.Close()
 	defer audit.Close()
 	_, err = replica.Open(r.Context(), replica.Config{
-		Name: name, Domain: s.Domain(), Store: st.Store, Sealer: st.Sealer, MarkFile: s.Store().MarkFile(), Issuance: listed,
+		Name: name, Domain: s.Storage.Domain(), Store: st.Store, Sealer: st.Sealer, MarkFile: s.Storage.Store().MarkFile(), Issuance: listed,
 	})
 	r.check(err)
 }
 
 func (r *release) document() *document.Document {
-	st := must(r.settings("reader").OpenState(r.Context()))
+	st := must(r.settings("reader").Storage.OpenState(r.Context()))
 	defer st.Store.Close()
 	return st.Document
 }
 
 func (r *release) revoke(serial string) {
-	st := must(r.settings("reader").OpenState(r.Context()))
+	st := must(r.settings("reader").Storage.OpenState(r.Context()))
 	defer st.Store.Close()
 	r.check(replica.Change(r.Context(), st.Store, st.Sealer, func(next *document.Document) error {
 		_, err := next.Revoke(r.c.Domain, document.Revocation{
@@ -288,7 +288,7 @@ func TestBackupAndRestore(t *testing.T) {
 	r.loseState()
 	r.check(os.RemoveAll(filepath.Join(r.dir, "chancery-0")))
 	r.check(os.Rename(filepath.Join(r.dir, "saved"), filepath.Join(r.dir, "chancery-0")))
-	r.check(replica.WriteHighWaterMark(r.settings("chancery-0").Store().MarkFile(), r.c.Domain, r.sealer,
+	r.check(replica.WriteHighWaterMark(r.settings("chancery-0").Storage.Store().MarkFile(), r.c.Domain, r.sealer,
 		replica.Mark{Version: backup.VersionAt(time.Now().Add(-time.Minute)) + 1<<32 + 9, Hash: "00"}))
 	r.check(r.restore(second))
 	r.start("chancery-0")

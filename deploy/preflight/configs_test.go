@@ -10,6 +10,8 @@ import (
 
 	"github.com/chancery-project/chancery/deploy/bootstrap"
 	"github.com/chancery-project/chancery/kube/dependents"
+	"github.com/chancery-project/chancery/mesh/meshserver"
+	"github.com/chancery-project/chancery/server"
 )
 
 func TestConfigVerdictMatchesTheChart(t *testing.T) {

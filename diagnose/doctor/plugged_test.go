@@ -59,7 +59,7 @@ func TestFilesConstrainedToTheDomainAfterAMigration(t *testing.T) {
 	}
 	p.write("server.yaml", serverConfig+"issuer: {cacerts: testca}\n", 0o600)
 	settings := pkitest.Must(server.Load(p.path("server.yaml"), nil))
-	td := settings.Domain()
+	td := settings.Storage.Domain()
 	doc := document.New()
 	p.must(doc.Add(td, document.KindRoot, document.Key{}, nil, root.Cert))
 	for present, usable := range map[string]bool{"": false, "mesh.example": true} {

@@ -151,7 +151,7 @@ func TestServerThatIsDown(t *testing.T) {
 		{name: "a server that is forgotten, and new", change: func(p serverDir) {
 			s, err := server.Load(p.path("server.yaml"), nil)
 			p.must(err)
-			st, err := s.OpenState(p.Context())
+			st, err := s.Storage.OpenState(p.Context())
 			p.must(err)
 			defer st.Store.Close()
 			log, err := audit.Open(p.path("logs/audit.jsonl"))
@@ -317,11 +317,11 @@ func TestTrustOfAServerThatIsDown(t *testing.T) {
 	s, err := server.Load(p.path("server.yaml"), nil)
 	p.must(err)
 	change := func(f func(state *document.DomainState)) {
-		st, err := s.OpenState(t.Context())
+		st, err := s.Storage.OpenState(t.Context())
 		p.must(err)
 		defer st.Store.Close()
 		p.must(replica.Change(t.Context(), st.Store, st.Sealer, func(next *document.Document) error {
-			f(next.State(s.Domain()))
+			f(next.State(s.Storage.Domain()))
 			return nil
 		}))
 	}
@@ -513,12 +513,14 @@ func TestD9MarkOfTheState(t *testing.T) {
 		want   []string
 	}{
 		{"healthy", func(serverDir, *server.Settings) {}, []string{}},
-		{"missing", func(p serverDir, s *server.Settings) { p.must(os.Remove(s.Store().MarkFile())) }, []string{"critical mark.unusable"}},
-		{"damaged", func(p serverDir, s *server.Settings) { p.must(os.WriteFile(s.Store().MarkFile(), []byte("x"), 0o600)) }, []string{"critical mark.unusable"}},
+		{"missing", func(p serverDir, s *server.Settings) { p.must(os.Remove(s.Storage.Store().MarkFile())) }, []string{"critical mark.unusable"}},
+		{"damaged", func(p serverDir, s *server.Settings) {
+			p.must(os.WriteFile(s.Storage.Store().MarkFile(), []byte("x"), 0o600))
+		}, []string{"critical mark.unusable"}},
 		{"ahead of the state", func(p serverDir, s *server.Settings) {
 			sealer, err := keys.LoadSealer(s.State.SealingKey)
 			p.must(err)
-			p.must(replica.WriteHighWaterMark(s.Store().MarkFile(), s.Domain(), sealer, replica.Mark{Version: 1 << 32, Hash: "00"}))
+			p.must(replica.WriteHighWaterMark(s.Storage.Store().MarkFile(), s.Storage.Domain(), sealer, replica.Mark{Version: 1 << 32, Hash: "00"}))
 		}, []string{"critical state.rolled-back"}},
 	} {
 		p := newServerDir(t, serverConfig)
@@ -536,12 +538,12 @@ func TestMissingMarkIsJudgedByTheOwnEntry(t *testing.T) {
 	p := newServerDir(t, serverConfig)
 	s, err := server.Load(p.path("server.yaml"), nil)
 	p.must(err)
-	p.must(os.Remove(s.Store().MarkFile()))
+	p.must(os.Remove(s.Storage.Store().MarkFile()))
 	for name, c := range map[string]struct {
 		logs     []health.Log
 		findings int
 	}{
-		"named, after an unnamed entry": {[]health.Log{{Dead: true}, {Replica: s.Store().Replica()}}, 1},
+		"named, after an unnamed entry": {[]health.Log{{Dead: true}, {Replica: s.Storage.Store().Replica()}}, 1},
 		"unnamed, after a named entry":  {[]health.Log{{Replica: "other"}, {}}, 0},
 		"not listed":                    {[]health.Log{{Replica: "other"}}, 0},
 	} {
@@ -574,10 +576,10 @@ func TestConfigWithAFormerTrustDomain(t *testing.T) {
 	p := newServerDir(t, serverConfig)
 	s, err := server.Load(p.path("server.yaml"), nil)
 	p.must(err)
-	st, err := s.OpenState(t.Context())
+	st, err := s.Storage.OpenState(t.Context())
 	p.must(err)
 	p.must(replica.Change(t.Context(), st.Store, st.Sealer, func(next *document.Document) error {
-		state := next.State(s.Domain())
+		state := next.State(s.Storage.Domain())
 		state.Domain = "new.example"
 		state.Former = []string{s.TrustDomain}
 		return nil

@@ -1,4 +1,4 @@
-package scope
+package meshserver
 
 import (
 	"math/rand/v2"

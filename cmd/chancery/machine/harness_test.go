@@ -98,7 +98,7 @@ func execute(ctx context.Context, line string) (string, error) {
 
 // try runs an admin command.
 func (s *testServer) try(line string) (string, error) {
-	return execute(s.t.Context(), line+" --admin "+s.settings.AdminSocket())
+	return execute(s.t.Context(), line+" --admin "+s.settings.Storage.AdminSocket())
 }
 
 // run runs an admin command that must succeed.
@@ -111,7 +111,7 @@ func (s *testServer) run(line string) string {
 
 func (s *testServer) admin(f func(context.Context, chanceryv1.AdminClient) error) {
 	s.t.Helper()
-	check(s.t, adminclient.With(s.t.Context(), s.settings.AdminSocket(), time.Minute, f))
+	check(s.t, adminclient.With(s.t.Context(), s.settings.Storage.AdminSocket(), time.Minute, f))
 }
 
 func (s *testServer) machines() (all []enrolled) {

@@ -144,7 +144,7 @@ func TestNoCredentialIsSentToAnotherCA(t *testing.T) {
 	for _, args := range []string{
 		token,
 		"--method ci --oidc-token-file " + tokentest.File(t, []byte("a.b.c")) + " --server-roots " +
-			ours.settings.RootsFile(),
+			ours.settings.Storage.RootsFile(),
 	} {
 		_, err := joinIn(t, t.TempDir(), args+" --server "+other.addr)
 		if err == nil || !strings.Contains(err.Error(), "not trusted, so no credential was sent") {
@@ -314,7 +314,7 @@ func TestMachineThatWasOfflineThroughARotation(t *testing.T) {
 				return err
 			})
 			wait.Until(t, "the old root is removed", func() bool {
-				return !sharesRoot(old, pkitest.Must(client.RootsFile(s.settings.RootsFile())()))
+				return !sharesRoot(old, pkitest.Must(client.RootsFile(s.settings.Storage.RootsFile())()))
 			})
 			for _, m := range []*machinejoin.Machine{m, mustJoin(t, unused.Token)} {
 				id := s.mustSVID(m)

@@ -176,7 +176,7 @@ func TestTokensFromGCEAndGitHubActions(t *testing.T) {
 	t.Setenv("ACTIONS_ID_TOKEN_REQUEST_URL", i.url+"/actions")
 	t.Setenv("ACTIONS_ID_TOKEN_REQUEST_TOKEN", "secret")
 	s.mustSVID(mustJoin(t, s.method("gce")+"--gce"))
-	s.mustSVID(mustJoin(t, "--method ci --github-actions --server "+s.addr+" --server-roots "+s.settings.RootsFile()))
+	s.mustSVID(mustJoin(t, "--method ci --github-actions --server "+s.addr+" --server-roots "+s.settings.Storage.RootsFile()))
 	s.refusesJoin(csr.ReasonTokenAudience, s.method("gce")+"--gce --oidc-audience vault")
 }
 

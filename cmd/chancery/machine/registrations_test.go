@@ -17,7 +17,7 @@ func TestEvictAndANewTokenNameTheRegistrationsOfAName(t *testing.T) {
 	s := start(t, "")
 	mustJoin(t, s.token("--name vm").Token)
 	mustJoin(t, s.token("--name bare").Token)
-	check(t, client.WithConn(t.Context(), s.settings.AdminSocket(), timeout, func(ctx context.Context, conn *grpc.ClientConn) error {
+	check(t, client.WithConn(t.Context(), s.settings.Storage.AdminSocket(), timeout, func(ctx context.Context, conn *grpc.ClientConn) error {
 		for i := range maxNamed + 2 {
 			_, err := adminv1.NewRegistrationsClient(conn).CreateRegistration(ctx, &adminv1.CreateRegistrationRequest{
 				Machine: "vm", SpiffeId: fmt.Sprint("/db", i), Selectors: []string{"uid:1"},
@@ -29,7 +29,7 @@ func TestEvictAndANewTokenNameTheRegistrationsOfAName(t *testing.T) {
 	notes := func(name string) string {
 		var stderr strings.Builder
 		cmd := TokenCommand()
-		cmd.SetArgs([]string{"create", "--name", name, "--admin", s.settings.AdminSocket()})
+		cmd.SetArgs([]string{"create", "--name", name, "--admin", s.settings.Storage.AdminSocket()})
 		cmd.SetOut(new(strings.Builder))
 		cmd.SetErr(&stderr)
 		check(t, cmd.ExecuteContext(t.Context()))

@@ -25,7 +25,7 @@ func TestJoinWarnsWithoutAPinUnderASharedRoot(t *testing.T) {
 	own := start(t, i.config())
 	roots := filepath.Join(t.TempDir(), "roots.pem")
 	warnings := func(s *testServer) string {
-		pem, err := os.ReadFile(s.settings.RootsFile())
+		pem, err := os.ReadFile(s.settings.Storage.RootsFile())
 		check(t, err)
 		check(t, os.WriteFile(roots, pem, 0o600))
 		var stderr strings.Builder

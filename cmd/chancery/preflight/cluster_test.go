@@ -21,6 +21,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/chancery-project/chancery/admin/cli"
+	"github.com/chancery-project/chancery/deploy/bootstrap"
 	"github.com/chancery-project/chancery/deploy/preflight"
 	"github.com/chancery-project/chancery/test/apiserver"
 	"github.com/chancery-project/chancery/test/process"

@@ -18,7 +18,7 @@ func TestRecordFromTheFutureBlocksNoImport(t *testing.T) {
 		wall.Set(ahead)
 		wall.Do(func() {
 			b := statusrecord.Open(statusrecord.Config{
-				Store: st.Store, Sealer: st.Sealer, Domain: s.Domain(), Replica: "ca-1",
+				Store: st.Store, Sealer: st.Sealer, Domain: s.Storage.Domain(), Replica: "ca-1",
 				Logger: slog.New(slog.DiscardHandler),
 			})
 			b.Own(func(n *statusrecord.Record) { n.LogID = st.Document.Logs[0].ID })

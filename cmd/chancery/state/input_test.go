@@ -28,7 +28,7 @@ func TestImportReadsStandardInput(t *testing.T) {
 	plain := must(os.ReadFile(exported))
 	packed := must(backup.Compress(plain))
 	wide := must(unicode.UTF16(unicode.LittleEndian, unicode.UseBOM).NewEncoder().Bytes(plain))
-	version := stateVersion(t, s.Store().Read)
+	version := stateVersion(t, s.Storage.Store().Read)
 	for name, c := range map[string]struct {
 		in   io.Reader
 		want string
@@ -48,7 +48,7 @@ func TestImportReadsStandardInput(t *testing.T) {
 		if (err == nil) != (c.want == "") || (err != nil && !strings.Contains(err.Error(), c.want)) {
 			t.Errorf("%s: %v; want %q", name, err, c.want)
 		}
-		now := stateVersion(t, s.Store().Read)
+		now := stateVersion(t, s.Storage.Store().Read)
 		if (now > version) != (c.want == "") {
 			t.Errorf("%s: the version was %d and is %d", name, version, now)
 		}
@@ -127,7 +127,7 @@ func TestImportDoesWhatItsDryRunAnnounced(t *testing.T) {
 		t.Error("a dry run or a refused import created a directory")
 	}
 	done := must(run(false))
-	if !slices.Equal(done.Creates, want) || stateVersion(t, s.Store().Read) != plan.Version {
+	if !slices.Equal(done.Creates, want) || stateVersion(t, s.Storage.Store().Read) != plan.Version {
 		t.Errorf("the dry run announced %+v, and the import reported %+v", plan, done)
 	}
 }

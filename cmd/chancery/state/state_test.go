@@ -75,7 +75,7 @@ func made(t *testing.T) (s *server.Settings, exported string) {
 
 func stored(t *testing.T, s *server.Settings) *server.Stored {
 	t.Helper()
-	st, err := s.OpenState(t.Context())
+	st, err := s.Storage.OpenState(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -117,7 +117,7 @@ func TestD9ImportAfterAMigration(t *testing.T) {
 	}
 	st := stored(t, s)
 	err = replica.Change(t.Context(), st.Store, st.Sealer, func(next *document.Document) error {
-		state := next.State(s.Domain())
+		state := next.State(s.Storage.Domain())
 		state.Domain = to.String()
 		state.Former = []string{"cluster.local"}
 		return nil
@@ -135,12 +135,12 @@ func TestD9ImportAfterAMigration(t *testing.T) {
 		if err := restore(t.Context(), as, exported, options{as: "Alice", confirm: name}, t.Output()); err != nil {
 			t.Fatalf("by %s: %v", name, err)
 		}
-		if m, err := replica.ReadHighWaterMark(as.Store().MarkFile(), s.Domain(), st.Sealer); err != nil || m.Version < 1<<32 {
+		if m, err := replica.ReadHighWaterMark(as.Storage.Store().MarkFile(), s.Storage.Domain(), st.Sealer); err != nil || m.Version < 1<<32 {
 			t.Errorf("by %s: the mark is %+v, %v", name, m, err)
 		}
 		now := stored(t, as)
-		if now.Document.CurrentDomain(to) != to || as.Domain() != s.Domain() {
-			t.Errorf("by %s: %s is %s", name, as.Domain(), now.Document.CurrentDomain(to))
+		if now.Document.CurrentDomain(to) != to || as.Storage.Domain() != s.Storage.Domain() {
+			t.Errorf("by %s: %s is %s", name, as.Storage.Domain(), now.Document.CurrentDomain(to))
 		}
 		now.Store.Close()
 	}
@@ -216,7 +216,7 @@ func TestImportRefuses(t *testing.T) {
 			return nil
 		}, "contains data that does not belong to this CA"},
 		{"a damaged mark", func(t *testing.T, s *server.Settings, _ string) *server.Settings {
-			os.WriteFile(s.Store().MarkFile(), []byte("{}"), 0o600)
+			os.WriteFile(s.Storage.Store().MarkFile(), []byte("{}"), 0o600)
 			return nil
 		}, "pass the highest known version as --above"},
 		{"an audit log that cannot be written", func(t *testing.T, s *server.Settings, _ string) *server.Settings {
@@ -229,7 +229,7 @@ func TestImportRefuses(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if err := replica.WriteHighWaterMark(s.Store().MarkFile(), s.Domain(), sealer, replica.Mark{Version: 1<<62 - 1}); err != nil {
+			if err := replica.WriteHighWaterMark(s.Storage.Store().MarkFile(), s.Storage.Domain(), sealer, replica.Mark{Version: 1<<62 - 1}); err != nil {
 				t.Fatal(err)
 			}
 			return nil
@@ -245,7 +245,7 @@ func TestImportRefuses(t *testing.T) {
 			if err := restore(t.Context(), s, exported, ask, t.Output()); err == nil || !strings.Contains(err.Error(), c.want) {
 				t.Fatalf("%v; want %q", err, c.want)
 			}
-			if data, version, err := s.Store().Read(t.Context()); err != nil || version >= 1<<32 {
+			if data, version, err := s.Storage.Store().Read(t.Context()); err != nil || version >= 1<<32 {
 				t.Errorf("the store has version %d now, %d bytes, %v", version, len(data), err)
 			}
 		})
@@ -254,7 +254,7 @@ func TestImportRefuses(t *testing.T) {
 
 func TestImportSparesTheMarkThatAServerIsWriting(t *testing.T) {
 	s, exported := made(t)
-	unfinished := s.Store().MarkFile() + ".new"
+	unfinished := s.Storage.Store().MarkFile() + ".new"
 	if err := os.WriteFile(unfinished, []byte("{"), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -272,20 +272,20 @@ func TestImportSparesTheMarkThatAServerIsWriting(t *testing.T) {
 // version above all known ones, and is audited. A dry run reports this and changes nothing.
 func TestD9ImportOverAnotherDocument(t *testing.T) {
 	s, exported := made(t)
-	st, err := s.OpenState(t.Context())
+	st, err := s.Storage.OpenState(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
 	at := time.Now().Add(-time.Minute)
 	var root string
 	if err := replica.Change(t.Context(), st.Store, st.Sealer, func(next *document.Document) error {
-		active, err := next.Active(s.Domain(), document.KindRoot)
+		active, err := next.Active(s.Storage.Domain(), document.KindRoot)
 		if err != nil {
 			return err
 		}
 		root = active.ID
 		active.Tainted = &at
-		_, err = next.Revoke(s.Domain(), document.Revocation{Predicate: document.Predicate{Serial: "abcd"}, Time: at, Actor: "unix:bob"}, at)
+		_, err = next.Revoke(s.Storage.Domain(), document.Revocation{Predicate: document.Predicate{Serial: "abcd"}, Time: at, Actor: "unix:bob"}, at)
 		return err
 	}); err != nil {
 		t.Fatal(err)
@@ -317,10 +317,10 @@ func TestD9ImportOverAnotherDocument(t *testing.T) {
 		t.Fatal(err)
 	}
 	doc := stored(t, s).Document
-	if active, err := doc.Active(s.Domain(), document.KindRoot); err != nil || active.Tainted == nil || !active.Tainted.Equal(at) || doc.TaintedAt(s.Domain()) != doc.Version {
+	if active, err := doc.Active(s.Storage.Domain(), document.KindRoot); err != nil || active.Tainted == nil || !active.Tainted.Equal(at) || doc.TaintedAt(s.Storage.Domain()) != doc.Version {
 		t.Errorf("an import makes a tainted root one like any other (decision D6): %+v, %v", active, err)
 	}
-	if doc.Version != 8<<32 || len(doc.Revocations(s.Domain())) != 1 || doc.Imported == nil || !strings.HasPrefix(doc.Imported.Actor, "Alice (unix:") || doc.Imported.Version != 1 {
+	if doc.Version != 8<<32 || len(doc.Revocations(s.Storage.Domain())) != 1 || doc.Imported == nil || !strings.HasPrefix(doc.Imported.Actor, "Alice (unix:") || doc.Imported.Version != 1 {
 		t.Errorf("%d, %+v", doc.Version, doc.Imported)
 	}
 	log, err := os.ReadFile(s.AuditLog)
@@ -333,7 +333,7 @@ func TestD9ImportOverAnotherDocument(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if m, err := replica.ReadHighWaterMark(s.Store().MarkFile(), s.Domain(), sealer); err != nil || m.Version != doc.Version {
+	if m, err := replica.ReadHighWaterMark(s.Storage.Store().MarkFile(), s.Storage.Domain(), sealer); err != nil || m.Version != doc.Version {
 		t.Errorf("the mark says %+v, %v", m, err)
 	}
 }
@@ -369,8 +369,8 @@ func TestD9ImportAboveARestoreOfTheSameMinute(t *testing.T) {
 			t.Fatalf("two restores in one minute have the versions %d and %d", first.Version, second.Version)
 		}
 		above := onNewMachine("--above", fmt.Sprint(first.Version))
-		was := first.Of(s.Domain())
-		is := above.Of(s.Domain())
+		was := first.Of(s.Storage.Domain())
+		is := above.Of(s.Storage.Domain())
 		if above.Version <= first.Version || document.SameEpoch(above.Version, first.Version) ||
 			is.Generation <= was.Generation || is.LastCRL().Number <= was.LastCRL().Number {
 			t.Errorf("version %d, generation %d and CRL number %d follow %d, %d and %d", above.Version,
@@ -435,7 +435,7 @@ func TestImportFaults(t *testing.T) {
 			s = load(t, dir, config)
 		}
 		d.FailAt(-1, "")
-		if _, version, err := s.Store().Read(t.Context()); err != nil || (version != 1 && version != 1<<32) {
+		if _, version, err := s.Storage.Store().Read(t.Context()); err != nil || (version != 1 && version != 1<<32) {
 			t.Errorf("%s: version %d, %v", name, version, err)
 		}
 		if err := restore(t.Context(), s, exported, sure, t.Output()); err != nil {
@@ -499,7 +499,7 @@ func TestImportIntoASharedStoreThatIsInUse(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	b := statusrecord.Open(statusrecord.Config{Store: st.Store, Sealer: st.Sealer, Domain: s.Domain(), Replica: "ca-1", Logger: slog.New(slog.DiscardHandler)})
+	b := statusrecord.Open(statusrecord.Config{Store: st.Store, Sealer: st.Sealer, Domain: s.Storage.Domain(), Replica: "ca-1", Logger: slog.New(slog.DiscardHandler)})
 	b.Own(func(n *statusrecord.Record) { n.LogID = st.Document.Logs[0].ID })
 	if err := b.Write(t.Context()); err != nil {
 		t.Fatal(err)
@@ -510,11 +510,11 @@ func TestImportIntoASharedStoreThatIsInUse(t *testing.T) {
 	stopped := sure
 	stopped.stopped = []string{"ca-1"}
 
-	l, err := access.Listen(s.AdminSocket())
+	l, err := access.Listen(s.Storage.AdminSocket())
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := try(stopped); err == nil || !strings.Contains(err.Error(), "a server is running on "+s.AdminSocket()) {
+	if err := try(stopped); err == nil || !strings.Contains(err.Error(), "a server is running on "+s.Storage.AdminSocket()) {
 		t.Errorf("while a server runs here: %v", err)
 	}
 	l.Close()

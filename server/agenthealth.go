@@ -24,7 +24,7 @@ func (s *Server) openAgentHealth(d *distribute.Distributor,
 			pods[name] = index
 		}
 		if cluster, ok := c.Cluster.(*podauth.Cluster); ok && s.settings.Mesh != nil && s.settings.Mesh.Injection != nil {
-			cluster.WatchInjection()
+			cluster.Inspector.WatchInjection()
 		}
 	}
 	s.workloads = agenthealth.NewWorkloads(agenthealth.WorkloadsConfig{

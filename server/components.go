@@ -69,10 +69,10 @@ func (s *core) openDistribution(
 		Domain: c.domain, Authority: s.authority, Sealer: s.sealer, Issuance: s.issuance, StatusRecords: s.statusRecords,
 		Keys: s.keys.Store(), Log: s.log, Clusters: slices.Collect(maps.Keys(byName)), RenewalAge: renewalAge,
 		ActorOf: access.ActorOf, Naming: src.naming.Source(), Policies: src.policies.Subscribe(),
-		Own: s.certificate, ClusterMesh: src.mesh.ClusterResources(),
+		Own: s.certificate, ClusterMesh: src.mesh.Publishers.ClusterResources(),
 		Profile: c.profile, Logger: s.logger, Metrics: s.registry,
 		ConsumersFile: filepath.Join(c.State.Dir, "consumers.sealed"),
-		Mesh:          src.mesh.Resources(),
+		Mesh:          src.mesh.Publishers.Resources(),
 		ReissueRate:   c.Rotation.ReissueRate, AwaitDelivered: c.Rotation.AwaitDelivered,
 		Siblings: c.Siblings, SiblingsDir: c.State.Dir, KeyStores: s.keys, Nodes: s.rememberNode(),
 	})

@@ -42,7 +42,7 @@ func (s *core) openDNSNames(byName map[string]csr.ClusterConfig) (*dnsnames.Guar
 
 // podByHash returns the pod whose UID has the hash, or nil. A later pod with the same name does not match.
 func podByHash(k *podauth.Cluster, hash []byte) *podwatch.Pod {
-	ref, found := k.PodByHash(hash)
+	ref, found := k.Inspector.PodByHash(hash)
 	if !found {
 		return nil
 	}

@@ -67,7 +67,7 @@ func (s *testCA) setCart(addresses ...string) (file string) {
 // cartAt returns shop/cart as a replica sends it to agents, or nil.
 func (s *testCA) cartAt(i int) *mesh.Destination {
 	var r mesh.Resource
-	if data, ok := s.servers[i].mesh.Resources().Get("shop/cart"); ok {
+	if data, ok := s.servers[i].mesh.Publishers.Resources().Get("shop/cart"); ok {
 		s.Check(json.Unmarshal(data, &r))
 	}
 	return r.Destination
@@ -99,7 +99,7 @@ func (s *testCA) keepsRemote(want ...string) func() error {
 			}
 			if slices.Sort(got); !slices.Equal(got, want) {
 				return fmt.Errorf("replica %d of %s has the remote endpoints %q, not %q; failures: %q", i, s.Name, got,
-					want, s.servers[i].mesh.Problems())
+					want, s.servers[i].mesh.Status.Problems())
 			}
 		}
 		return nil
@@ -380,7 +380,7 @@ func TestABundleKeysRotationChangesNoRemoteEndpoint(t *testing.T) {
 		_, east, west := startGlobalFleet(w, 3)
 		var changes []<-chan struct{}
 		for _, server := range slices.Concat(east.servers, west.servers) {
-			changes = append(changes, server.mesh.Resources().Changed())
+			changes = append(changes, server.mesh.Publishers.Resources().Changed())
 		}
 		old := west.pin()
 		must(west.servers[0].bundleKeys.Admin().RotateBundleKey(west.asAdmin(), new(adminv1.RotateBundleKeyRequest)))

@@ -32,7 +32,7 @@ func (s *Server) AddHealth(state *health.State) {
 	state.Storage = s.logs.Status()
 	state.CRLs = s.distributor.Monitor.Status()
 	state.Rotation = status.RotationOf(s.rotations.Current())
-	state.Policies = s.policies.Status()
+	state.Policies = s.policies.Health.Status()
 	state.Federation, state.BundleEndpoint = s.federation.Report()
 	for _, k := range s.clusters {
 		state.Clusters = append(state.Clusters, health.Cluster{
@@ -51,7 +51,7 @@ func (s *Server) AddHealth(state *health.State) {
 // checks lists every function that contributes findings to the status.
 func (s *Server) checks() []health.Check {
 	return []health.Check{
-		s.signer.Problems, s.publisher.Problems, s.policies.Problems, s.naming.Problems, s.mesh.Problems,
+		s.signer.Problems, s.publisher.Problems, s.policies.Health.Problems, s.naming.Problems, s.mesh.Status.Problems,
 		s.clusterProblems, s.downstream.Problems, s.follower.Problems, s.podIDProblems,
 		s.replicas.Problems, s.lag.problems, s.clockProblems, s.distributor.Monitor.Problems, s.programProblems,
 		s.machineProblems,

@@ -15,7 +15,7 @@ func (s *Server) openInspection(
 	return inspection.New(inspection.Config{
 		Replica: s.settings.stateStore.Replica(), Domain: s.settings.domain, Authority: s.authority, Rows: s.rows,
 		Ready: ready, Revocations: d, Profile: s.settings.profile, Agents: d.Agents(), Clusters: clusters,
-		Notices: s.policies.Notifier(), PodIDs: s.podIDs, Log: log, Workloads: s.workloads,
+		Notices: s.policies.Coverage.Notifier(), PodIDs: s.podIDs, Log: log, Workloads: s.workloads,
 		Refusals: &s.refusals,
 	})
 }

@@ -55,7 +55,7 @@ func (s *core) openMesh(names *namingserver.Controller, pods podwatch.Shared) (m
 	m.mesh, err = c.mesh.Open(control.Env{
 		Isolated: c.Policy != nil && c.Policy.IsolateClusters, GlobalFile: c.globalExports(),
 		GoodFile: c.meshObjects(), PolicyFiles: c.policies.Files(), PodWatch: pods,
-		Naming: names, Policies: m.policies.Views(), ActorOf: access.ActorOf, Logger: s.logger,
+		Naming: names, Policies: Attachers(), ActorOf: access.ActorOf, Logger: s.logger,
 		Authority: s.authority, Certificate: s.certificate, Domain: c.domain, Aliases: c.aliases, Metrics: s.registry,
 	})
 	return m, err
@@ -69,7 +69,7 @@ func (s *core) openEvents(src feeds, pods podwatch.Shared) (all []*events.Record
 		}
 		policies := src.policies.Notices(c.Name)
 		r, err := events.New(pods(c.Name).API(), func() []events.Notice {
-			return slices.Concat(policies(), src.mesh.Notices(c.Name), src.naming.Notices(c.Name))
+			return slices.Concat(policies(), src.mesh.Findings.Notices(c.Name), src.naming.Notices(c.Name))
 		}, s.authority.IsLeader, s.logger.With("cluster", c.Name))
 		if err != nil {
 			return nil, fmt.Errorf("clusters[%d]: %w", i, err)
@@ -83,11 +83,11 @@ func (s *core) openEvents(src feeds, pods podwatch.Shared) (all []*events.Record
 func (s *core) connectAgents(src feeds, hub *hub.Hub) {
 	src.naming.OnChange(func(services ...string) {
 		hub.Naming.Changed(services...)
-		src.mesh.NamingChanged(services...)
+		src.mesh.Publishers.NamingChanged(services...)
 	})
-	hub.SetMachineEntries(src.mesh.MachineEntries())
+	hub.SetMachineEntries(src.mesh.Publishers.MachineEntries())
 	limits.DeclareCapacity(s.registry, "policy_subscription_bytes", hub.PolicyUsage)
-	src.policies.SetReports(hub.Policies, hub.PolicyProblems)
+	src.policies.Reports.SetSources(hub.Policies, hub.PolicyProblems)
 }
 
 // CheckMigration returns an error if the config rules out a migration to a trust domain.
@@ -98,12 +98,12 @@ func (s *Server) CheckMigration(to trust.Domain) error {
 // FormerUses returns what still refers to the trust domain that a migration leaves.
 func (s *Server) FormerUses(from trust.Domain) []planner.Use {
 	ofAgents := adminapi.FormerUses(s.distributor.Agents().Former)(from)
-	return slices.Concat(ofAgents, s.naming.Former(from), s.policies.Former(from))
+	return slices.Concat(ofAgents, s.naming.Former(from), s.policies.Migration.Former(from))
 }
 
 // MigrationBreaks describes what cannot follow a migration to a trust domain.
 func (s *Server) MigrationBreaks(to trust.Domain) []string {
-	return slices.Concat(s.policies.MigrationBreaks(to), s.naming.MigrationBreaks(to),
+	return slices.Concat(s.policies.Migration.Breaks(to), s.naming.MigrationBreaks(to),
 		control.MigrationBreaks(s.mesh, to.String()), s.podIDs.MigrationBreaks(to))
 }
 
@@ -117,7 +117,7 @@ func (s *Server) openPeers() *peers.Exchange {
 
 // ztunnelServices returns the gRPC services that configure ztunnel, if there are any.
 func (s *Server) ztunnelServices(service *csr.Service) []*grpc.ServiceDesc {
-	return s.mesh.ServeZtunnel(control.ZtunnelEnv{
+	return s.mesh.Ztunnels.Serve(control.ZtunnelEnv{
 		Service: service, Policies: s.policies.Subscribe(), Linkerd: s.settings.Linkerd != nil,
 	})
 }
@@ -128,11 +128,11 @@ func (s *core) openLinkerd(service *csr.Service, controller *policyserver.Contro
 	if e == nil {
 		return nil, err
 	}
-	controller.ServeLinkerd(e.Server, func(ctx context.Context) (string, string, error) {
+	controller.Linkerd.ServeInbound(e.Server, func(ctx context.Context) (string, string, error) {
 		p, err := e.Server.PolicyPeer(ctx)
 		return p.Namespace, p.ServiceAccount, err
 	}, e.Server.Recheck)
-	return e, controller.ServeOutbound(e.Server, s.settings.linkerd.ClusterDomain, e.Server.Recheck)
+	return e, controller.Linkerd.ServeOutbound(e.Server, s.settings.linkerd.ClusterDomain, e.Server.Recheck)
 }
 
 // observeProxies tells the policies which pods and proxies there are.
@@ -147,5 +147,5 @@ func (s *Server) observeProxies() {
 			known.Pods[c.Name] = c.Pods
 		}
 	}
-	s.policies.Observe(known)
+	s.policies.Coverage.Observe(known)
 }

@@ -10,10 +10,10 @@ import (
 
 // enforcementProblems returns the findings about restrictions that some workloads' proxies do not enforce as written.
 func (s *Server) enforcementProblems() []health.Finding {
-	open, closed := s.policies.Gaps()
-	outbound, plaintext := s.mesh.Gaps()
-	ignored, unread := s.policies.Ignored()
-	ignored = slices.Compact(slices.Sorted(slices.Values(append(ignored, s.mesh.Ignored()...))))
+	open, closed := s.policies.Coverage.Gaps()
+	outbound, plaintext := s.mesh.Coverage.Gaps()
+	ignored, unread := s.policies.Health.Ignored()
+	ignored = slices.Compact(slices.Sorted(slices.Values(append(ignored, s.mesh.Findings.Ignored()...))))
 	return slices.Concat(s.linkerdProblems(),
 		health.Warn("policy.ignored", "some restrictions", "have no effect", ignored...),
 		health.List("", health.Unknown, "", "whether the clusters have restrictions that are not implemented",
@@ -59,7 +59,7 @@ func (s *Server) linkerdProblems() []health.Finding {
 	if profile == nil {
 		return nil
 	}
-	differences, unread := s.policies.LinkerdProblems(profile.DefaultTTL())
+	differences, unread := s.policies.Linkerd.Problems(profile.DefaultTTL())
 	return slices.Concat(health.Warn("linkerd.differs", "some settings", "override Linkerd's", differences...),
 		health.Warn("linkerd.unread", "Linkerd's settings", "cannot be read", unread...))
 }
@@ -70,8 +70,8 @@ func (s *Server) clusterProblems() (all []health.Finding) {
 		all = append(all, health.Retrying(k.Failures()...)...)
 	}
 	const subject = "policies of several clusters"
-	conflicts, inherited := s.policies.Conflicts()
-	kumaConflicts, kumaInherited := s.mesh.Conflicts()
+	conflicts, inherited := s.policies.Clusters.Conflicts()
+	kumaConflicts, kumaInherited := s.mesh.Publishers.Conflicts()
 	return slices.Concat(all,
 		health.Warn("policy.conflict", subject, "disagree", append(conflicts, kumaConflicts...)...),
 		health.Warn("policy.inherited", subject, "cross clusters", append(inherited, kumaInherited...)...),

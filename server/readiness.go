@@ -32,7 +32,7 @@ func (s *Server) ready() error {
 	if err != nil {
 		return err
 	}
-	if err := clusters.Blocking(s.clusters, s.policies.Needed); err != nil {
+	if err := clusters.Blocking(s.clusters, s.policies.Health.Needed); err != nil {
 		return err
 	}
 	if s.issuance != nil && s.issuance.Err() != nil {

@@ -41,7 +41,7 @@ type Service struct {
 // Register registers chancery.v1.Traffic and the services in More.
 func (s Service) Register(r grpc.ServiceRegistrar) {
 	adminv1.RegisterTrafficServer(r, control.Traffic{
-		Controller: s.Mesh, Subscribe: s.Policies.Subscribe().Subscribe, Notices: s.Policies.Notifier(),
+		Controller: s.Mesh, Subscribe: s.Policies.Subscribe().Subscribe, Notices: s.Policies.Coverage.Notifier(),
 	})
 	for desc, implementation := range s.More {
 		r.RegisterService(desc, implementation)
@@ -67,7 +67,7 @@ func (s Service) MeshServer() chanceryv1.MeshServer { return control.Service{Con
 func (s Service) ListPolicies(
 	ctx context.Context, q *chanceryv1.ListPoliciesRequest,
 ) (*chanceryv1.ListPoliciesResponse, error) {
-	return s.Policies.ListPolicies(ctx, q)
+	return s.Policies.Admin.ListPolicies(ctx, q)
 }
 
 // ExportPolicies returns the policy objects and workloads.
@@ -75,9 +75,9 @@ func (s Service) ExportPolicies(
 	ctx context.Context, q *chanceryv1.ExportPoliciesRequest,
 ) (*chanceryv1.ExportPoliciesResponse, error) {
 	if q.GetWantCheckInput() {
-		return s.Policies.ExportCheckInput(ctx, s.Mesh.AddCheckInput)
+		return s.Policies.Admin.ExportCheckInput(ctx, s.Mesh.Findings.AddCheckInput)
 	}
-	return s.Policies.ExportPolicies(ctx, q)
+	return s.Policies.Admin.ExportPolicies(ctx, q)
 }
 
 // ListTrust shows the trust domains whose roots are known.

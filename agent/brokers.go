@@ -10,7 +10,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/chancery-project/chancery/agent/broker"
-	"github.com/chancery-project/chancery/internal/oidc"
 	"github.com/chancery-project/chancery/sds"
 	"github.com/chancery-project/chancery/sds/socket"
 	"github.com/chancery-project/chancery/trust"
@@ -28,30 +27,31 @@ type BrokerConfig struct {
 	Socket string `json:"socket,omitempty"`
 }
 
-func (s *Settings) parseBroker() error {
-	c := s.Broker
+// parseBrokers validates the group broker, and returns its IDs.
+func parseBrokers(c *Config) (ids []trust.ID, _ error) {
+	b := c.Broker
 	switch {
-	case c == nil:
-		return nil
-	case s.Node == nil && s.Machine == nil:
-		return errors.New("broker requires node or machine, because a sidecar agent serves only one workload")
-	case len(c.IDs) == 0:
-		return errors.New("broker.ids is empty, which does not mean any identity; list the SPIFFE IDs of the brokers")
-	case c.Socket == s.Socket:
-		return errors.New("broker.socket is the same as socket; give each its own path")
+	case b == nil:
+		return nil, nil
+	case c.Node == nil && c.Machine == nil:
+		return nil, errors.New("broker requires node or machine, because a sidecar agent serves only one workload")
+	case len(b.IDs) == 0:
+		return nil, errors.New("broker.ids is empty, which does not mean any identity; list the SPIFFE IDs of the brokers")
+	case b.Socket == c.Socket:
+		return nil, errors.New("broker.socket is the same as socket; give each its own path")
 	}
-	shared := filepath.Dir(s.Socket)
-	if rel, err := filepath.Rel(shared, c.Socket); s.Node != nil && err == nil && filepath.IsLocal(rel) {
-		return fmt.Errorf("broker.socket is in %s, which pods mount; give it its own directory", shared)
+	shared := filepath.Dir(c.Socket)
+	if rel, err := filepath.Rel(shared, b.Socket); c.Node != nil && err == nil && filepath.IsLocal(rel) {
+		return nil, fmt.Errorf("broker.socket is in %s, which pods mount; give it its own directory", shared)
 	}
-	for i, text := range c.IDs {
+	for i, text := range b.IDs {
 		id, err := trust.ParseID(text)
 		if err != nil {
-			return fmt.Errorf("broker.ids[%d]: %w", i, err)
+			return nil, fmt.Errorf("broker.ids[%d]: %w", i, err)
 		}
-		s.brokers = append(s.brokers, id)
+		ids = append(ids, id)
 	}
-	return nil
+	return ids, nil
 }
 
 // brokerEndpoint is the Broker API's server with its socket.
@@ -60,13 +60,12 @@ type brokerEndpoint struct {
 	socket net.Listener
 }
 
-// listenForBrokers opens the Broker Endpoint. It returns nil if none is configured.
-func (s *Settings) listenForBrokers(
-	m mode, workloads *sds.Server, reg prometheus.Registerer, k IdentityConfig,
+func (b *brokerEndpoint) run(ctx context.Context) error { return b.server.Run(ctx, b.socket) }
+
+// listenForBrokers opens the Broker Endpoint, which must be configured.
+func listenForBrokers(
+	s *Settings, m mode, workloads *sds.Server, reg prometheus.Registerer, k IdentityConfig,
 ) (*brokerEndpoint, error) {
-	if s.Broker == nil {
-		return nil, nil
-	}
 	c := broker.Config{
 		IDs: s.brokers, Workloads: workloads, Consumers: k.Table, Logger: k.Logger, Metrics: reg,
 		Credentials: socket.Credentials{Limit: socket.NewLimit()},
@@ -104,31 +103,10 @@ type nodeHost struct{ node *node }
 
 // Own returns the SVID of the agent's own pod, or nil if it has none yet.
 func (h *nodeHost) Own() *trust.Identity {
-	if k := h.node.managerOf(socket.Peer{PodUID: h.node.ownPodUID()}); k != nil {
-		return k.identity()
+	if p := h.node.pod(h.node.ownPod.uid()); p != nil {
+		return p.identity()
 	}
 	return nil
-}
-
-// ownPodUID returns the UID of the agent's pod, from the claims of the agent's token. It need not verify the token,
-// because a server does so before it lists any pod. It returns "" if the token cannot be read. The agent then cannot
-// authenticate either, and reports that.
-func (n *node) ownPodUID() string {
-	if uid := n.ownUID.Load(); uid != nil {
-		return *uid
-	}
-	raw, _ := n.config.Client.Token(context.Background())
-	var claims struct {
-		Kubernetes struct {
-			Pod struct {
-				UID string `json:"uid"`
-			} `json:"pod"`
-		} `json:"kubernetes.io"`
-	}
-	if oidc.UnverifiedClaims(raw, &claims) == nil {
-		n.ownUID.Store(&claims.Kubernetes.Pod.UID)
-	}
-	return claims.Kubernetes.Pod.UID
 }
 
 // brokered describes the pod to the broker endpoint.
@@ -147,7 +125,7 @@ func (h *nodeHost) Process(ctx context.Context, peer socket.Peer) (*broker.Workl
 
 // Pod returns the pod with a name, a UID or both. It waits briefly for a server to list a new pod.
 func (h *nodeHost) Pod(ctx context.Context, namespace, name, uid string) (*broker.Workload, error) {
-	found, listErr := h.node.awaitPod(ctx, func() *pod { return h.find(namespace, name, uid) })
+	found, listErr := h.node.awaitPod(ctx, func() *pod { return h.node.pods.find(namespace, name, uid) })
 	switch {
 	case found != nil && (name == "" || found.spec.Load().isNamed(namespace, name)):
 		return found.brokered(), nil
@@ -159,22 +137,6 @@ func (h *nodeHost) Pod(ctx context.Context, namespace, name, uid string) (*broke
 		return nil, &broker.Refusal{Reason: broker.ReasonNotReady, Message: reasonNoPodList}
 	}
 	return nil, &broker.Refusal{Reason: broker.ReasonNotFound, Message: "this node runs no such pod"}
-}
-
-// find returns the pod with a UID or, without one, a name. The node's mu is held.
-func (h *nodeHost) find(namespace, name, uid string) *pod {
-	n := h.node
-	if uid != "" {
-		return n.pods[uid]
-	}
-	if n.named == nil {
-		n.named = make(map[[2]string]*pod, len(n.pods))
-		for _, p := range n.pods {
-			spec := p.spec.Load()
-			n.named[[2]string{spec.Namespace, spec.Name}] = p
-		}
-	}
-	return n.named[[2]string{namespace, name}]
 }
 
 // machineHost implements broker.Host for the processes of a machine.

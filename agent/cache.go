@@ -34,7 +34,7 @@ import (
 const (
 	// cacheContext is the associated data of the encrypted file. It names the format; do not reword it.
 	cacheContext = "chancery agent cache 1"
-	// maxCache has room for the CRLs, and for maxNodePods chains of five ML-DSA-87 certificates as they are encoded.
+	// maxCache has room for the CRLs, and for MaxNodePods chains of five ML-DSA-87 certificates as they are encoded.
 	maxCache = 96 << 20
 	// cacheInterval is the minimum time between two writes for changed SVIDs.
 	cacheInterval = 500 * time.Millisecond

@@ -29,13 +29,13 @@ func TestSVIDFromTheFutureIsNeitherReadyNorRestored(t *testing.T) {
 		Bundle: pkitest.Must(trust.NewBundle(id.Domain(), 1, []*x509.Certificate{root.Cert})),
 	}
 	k := &IdentityManager{Rotator: rotate.NewRotator(rotate.RotatorConfig{ID: id, Logger: slog.New(slog.DiscardHandler)})}
-	if err := k.Restore(cached, leaf.Key, time.Now()); err != nil || ready(k) != nil {
-		t.Fatalf("restoring: %v; readiness: %v", err, ready(k))
+	if err := k.Restore(cached, leaf.Key, time.Now()); err != nil || k.checkValidity() != nil {
+		t.Fatalf("restoring: %v; readiness: %v", err, k.checkValidity())
 	}
 	wall := clocktest.New(t)
 	wall.Set(-5 * time.Minute)
 	wall.Do(func() {
-		if err := ready(k); err == nil || !strings.Contains(err.Error(), "clock") {
+		if err := k.checkValidity(); err == nil || !strings.Contains(err.Error(), "clock") {
 			t.Errorf("the readiness is %v", err)
 		}
 		if k.Restore(cached, leaf.Key, time.Now()) == nil {

@@ -15,9 +15,9 @@ import (
 
 // Check says whether an agent would start with data as its config file. It changes nothing. With textOnly, the config
 // is for another host, so this host's files and ports are not examined.
-func Check(data []byte, file string, textOnly bool) *config.Check {
-	s := &Settings{file: file}
-	if err := config.Decode(data, &s.Config); err != nil {
+func Check(data []byte, file string, textOnly bool, extensions []Extension) *config.Check {
+	s := newSettings(file, extensions)
+	if err := decodeConfig(data, extensions, s); err != nil {
 		return &config.Check{Err: s.configError(err)}
 	}
 	c := new(config.Check)
@@ -29,19 +29,18 @@ func Check(data []byte, file string, textOnly bool) *config.Check {
 	if !textOnly {
 		c.FindHost(own...)
 	}
-	// labelsFile is the only file that complete reads. Its failure concerns the host, so the rest of the config is
-	// checked again with empty labels.
-	if _, unread := errors.AsType[*fs.PathError](err); unread && s.LabelsFile != "" {
-		c.Host("labelsFile", func() error { _, err := ReadLabels(s.LabelsFile); return err })
-		s.LabelsFile = ""
-		s.Labels = map[string]string{}
-		_, err = s.complete()
+	// Only extensions read files in complete. Such a failure concerns the host, so the rest of the config is checked
+	// again without the file.
+	for _, x := range s.extensions {
+		if _, unread := errors.AsType[*fs.PathError](err); unread && x.SkipUnreadable(c) {
+			_, err = s.complete()
+		}
 	}
 	if err != nil {
 		return &config.Check{Err: err}
 	}
-	s.checkListeners(c)
-	s.checkOwnFiles(c)
+	checkListeners(c, s)
+	checkOwnFiles(c, s)
 	c.See(config.File{Field: "serverRoots", Path: s.ServerRoots}, config.File{Field: "tokenFile", Path: s.TokenFile})
 	if c.Err != nil {
 		c.Err = s.configError(c.Err)
@@ -50,7 +49,7 @@ func Check(data []byte, file string, textOnly bool) *config.Check {
 }
 
 // checkListeners checks that the metrics address, the sockets and their aliases are available.
-func (s *Settings) checkListeners(c *config.Check) {
+func checkListeners(c *config.Check, s *Settings) {
 	c.Host("metrics", func() error { return config.CanListen(s.Metrics, true) })
 	c.Host("socket", func() error { return config.CanServeSocket(s.Socket) })
 	if s.Broker != nil {
@@ -70,13 +69,15 @@ func (s *Settings) checkListeners(c *config.Check) {
 
 // checkOwnFiles checks the files that the agent writes. Only a damaged enrollment fails the check. Other problems are
 // inconclusive, because an agent creates some directories, and survives some disk faults.
-func (s *Settings) checkOwnFiles(c *config.Check) {
+func checkOwnFiles(c *config.Check, s *Settings) {
 	c.Host("consumers", func() error { return config.Inconclusive(config.CanReplace(s.Consumers)) })
 	if s.AddrFile != "" {
 		c.Host("addrFile", func() error { return config.Inconclusive(config.CanReplace(s.AddrFile)) })
 	}
 	if s.Node != nil {
-		c.Host("node.stateDir", func() error { return config.Inconclusive(config.CanMakeDir(s.policyDir())) })
+		for _, dir := range stateDirs(s.Node, s.uses) {
+			c.Host("node.stateDir", func() error { return config.Inconclusive(config.CanMakeDir(dir)) })
+		}
 	}
 	if s.Cache != nil {
 		c.Host("cache.keyFile", func() error {

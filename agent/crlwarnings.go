@@ -80,25 +80,4 @@ func carriesCRLs(name string) bool {
 	return name == sds.NameRoots || strings.HasPrefix(name, sds.PrefixService) || isTrustDomain
 }
 
-// withheld returns why a workload gets no CRLs, or "". It is also "" for a workload without a usable SVID, because
-// peers reject it anyway and its issuer may be gone for good.
-func (k *IdentityManager) withheld() string {
-	if why := k.Withheld(); why != "" && !k.revoked() && ready(k) == nil {
-		return why
-	}
-	return ""
-}
 
-// Notices returns the NotEnforcing messages, preceded by the fallbacks that are in effect.
-func (k *IdentityManager) Notices() []string {
-	var out []string
-	if why := k.withheld(); why != "" {
-		out = append(out, syncwire.NoticeWithheld+", which would otherwise reject peers that are not revoked: "+why)
-	}
-	if labels := k.config.labels; labels != nil {
-		if err := labels.Err(); err != nil {
-			out = append(out, syncwire.NoticeFallback+"policies use the labels last read: "+err.Error())
-		}
-	}
-	return append(out, k.config.agent.notEnforcing()...)
-}

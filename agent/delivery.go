@@ -17,17 +17,18 @@ import (
 // deliveryInterval is how often the agent checks its delivery, and repeats failed writes.
 const deliveryInterval = 3 * time.Second
 
+
 // ownFiles selects the files that the agent writes.
-func (s *Settings) ownFiles() durable.Prefixes {
-	all := durable.Prefixes{s.Consumers, s.Bundle, s.AddrFile}
-	if s.Cache != nil {
-		all = append(all, s.Cache.File, s.Cache.KeyFile)
+func ownFiles(c *Config) durable.Prefixes {
+	all := durable.Prefixes{c.Consumers, c.Bundle, c.AddrFile}
+	if c.Cache != nil {
+		all = append(all, c.Cache.File, c.Cache.KeyFile)
 	}
-	if s.Node != nil {
-		all = append(all, s.Node.StateDir+"/")
+	if c.Node != nil {
+		all = append(all, c.Node.StateDir+"/")
 	}
-	if s.Machine != nil {
-		all = append(all, s.Machine.StateDir+"/")
+	if c.Machine != nil {
+		all = append(all, c.Machine.StateDir+"/")
 	}
 	return all
 }
@@ -36,7 +37,7 @@ func (s *Settings) ownFiles() durable.Prefixes {
 // SVID, a missing socket, and files that cannot be written, which the agent would need without a server. It stores them
 // in programs.delivery for the next report.
 func (a *assembly) checkDelivery(ctx context.Context) error {
-	files := a.settings.ownFiles()
+	files := ownFiles(&a.settings.Config)
 	var last *chanceryv1.WorkloadsState
 	var lastWriters []string
 	return task.Loop{Every: deliveryInterval, Delayed: true}.Run(ctx, task.Do(func() {
@@ -48,9 +49,7 @@ func (a *assembly) checkDelivery(ctx context.Context) error {
 			}
 		}
 		add(syncwire.FailedDisk, "cannot store its state: ", files.Retry())
-		if a.daemon != nil {
-			add(syncwire.Unserved, "cannot serve new workloads: ", a.daemon.socket.ready())
-		}
+		add(syncwire.Unserved, "cannot serve new workloads: ", a.socketReady())
 		writers := a.writersThatNeedID()
 		p := a.programs
 		p.mu.Lock()

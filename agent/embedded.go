@@ -15,18 +15,25 @@ import (
 // the socket and the metrics endpoint.
 type Embedded struct{ parts *assembly }
 
-// Embed opens an agent for a config with Identity and Labels. The credentials replace the contents of ServerRoots and
-// TokenFile. The caller must call Serve, and keep other processes away from the agent's files.
-func Embed(c Config, credentials Credentials, reg prometheus.Registerer, logger *slog.Logger) (*Embedded, error) {
-	s, err := FromConfig(c)
-	if err != nil {
+// Embed opens an agent for a config with Identity. keys is a YAML mapping with the keys of the extensions. The
+// credentials replace the contents of ServerRoots and TokenFile. The caller must call Serve, and keep other processes
+// away from the agent's files.
+func Embed(
+	c Config, keys string, extensions []Extension, credentials Credentials, reg prometheus.Registerer,
+	logger *slog.Logger,
+) (*Embedded, error) {
+	s := newSettings("", extensions)
+	if err := decodeConfig([]byte(keys), extensions, s); err != nil {
 		return nil, err
 	}
-	if s.rules == nil {
-		return nil, errors.New("an embedded agent needs an identity and labels")
+	s.Config = c
+	if _, err := s.complete(); err != nil {
+		return nil, err
 	}
-	s.rules.Name = s.rules.ServiceAccount // the host's name would not tell its agents apart
-	parts, err := s.assemble(credentials, reg, logger)
+	if s.id.IsZero() {
+		return nil, errors.New("an embedded agent needs an identity")
+	}
+	parts, err := assemble(Host{Settings: s, Embedded: true, Metrics: reg, Logger: logger}, credentials)
 	if err != nil {
 		return nil, err
 	}

@@ -147,8 +147,6 @@ func (k *IdentityManager) Consumers() (*chanceryv1.ConsumersState, <-chan struct
 	}
 	s := consumersState(k.config.Table, own)
 	addHeld(s, id, k.RenewsAt(), "")
-	s.Programs = k.config.programs.report(own)
-	s.Workloads, _ = k.config.agent.deliveries()
 	return s, changed
 }
 

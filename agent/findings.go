@@ -22,23 +22,8 @@ type Health struct {
 // Doctor runs the checks of `chancery doctor` inside an agent. It is never called concurrently.
 type Doctor func(context.Context, Health) []health.Finding
 
-// SetDoctor makes an agent export its findings as metrics. The checks are in a package that imports this one.
-func (s *Settings) SetDoctor(d Doctor) { s.doctor = d }
 
-func (d *daemon) registerFindings() {
-	if d.settings.doctor != nil {
-		d.findings = health.NewGauge(d.examine, d.logger)
-		d.registry.MustRegister(d.findings)
-	}
-}
 
-// exportFindings keeps the gauge of the findings up to date until ctx is canceled.
-func (d *daemon) exportFindings(ctx context.Context) error {
-	if d.findings == nil {
-		return nil
-	}
-	return d.findings.Run(ctx)
-}
 
 // examine collects the agent's Health, and passes it to the Doctor.
 func (d *daemon) examine(ctx context.Context) ([]health.Finding, error) {
@@ -57,8 +42,3 @@ func (d *daemon) examine(ctx context.Context) ([]health.Finding, error) {
 	return d.settings.doctor(ctx, h), nil
 }
 
-// misannotated reports whether the last request was refused because of the pod's own annotation. That is a mistake of
-// the pod's team, and no failure of the agent.
-func (k *IdentityManager) misannotated() bool {
-	return k.requester.registration == "" && k.refusalReason() == "CHOICE_INVALID"
-}

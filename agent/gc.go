@@ -17,10 +17,10 @@ const (
 )
 
 // boundGarbage applies that default unless GOGC is set, and follows the control group's limit until ctx is canceled.
-func (s *Settings) boundGarbage(ctx context.Context) {
+func boundGarbage(ctx context.Context, nodeMode bool) {
 	switch {
 	case os.Getenv("GOGC") != "":
-	case s.Node != nil:
+	case nodeMode:
 		debug.SetGCPercent(nodeGCPercent)
 	default:
 		debug.SetGCPercent(gcPercent)

@@ -17,7 +17,10 @@ var (
 )
 
 // healthCollector exports the agent's readiness and clock, and how close its SVIDs are to expiry.
-type healthCollector struct{ mode mode }
+type healthCollector struct {
+	ready func() error
+	managers func() []*IdentityManager
+}
 
 // Describe implements prometheus.Collector.
 func (c healthCollector) Describe(ch chan<- *prometheus.Desc) {
@@ -29,9 +32,9 @@ func (c healthCollector) Describe(ch chan<- *prometheus.Desc) {
 // Collect implements prometheus.Collector.
 func (c healthCollector) Collect(ch chan<- prometheus.Metric) {
 	ch <- prometheus.MustNewConstMetric(timeDesc, prometheus.GaugeValue, process.UnixSeconds())
-	ch <- prometheus.MustNewConstMetric(readyDesc, prometheus.GaugeValue, process.Truth(c.mode.ready() == nil))
+	ch <- prometheus.MustNewConstMetric(readyDesc, prometheus.GaugeValue, process.Truth(c.ready() == nil))
 	lowest := map[string]float64{}
-	for _, k := range c.mode.managers() {
+	for _, k := range c.managers() {
 		if id, _ := k.Current(); id != nil && !k.misannotated() {
 			name := id.ID.String()
 			ratio := health.RemainingRatio(id.Leaf())
@@ -45,14 +48,3 @@ func (c healthCollector) Collect(ch chan<- prometheus.Metric) {
 	}
 }
 
-// podsWithoutSVID counts the pods that the other metrics omit, because they have no SVID to measure.
-func (n *node) podsWithoutSVID() prometheus.Collector {
-	return prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "chancery_agent_pods_without_svid", Help: "Pods on this node for which the agent has no SVID (node mode).",
-	}, func() (count float64) {
-		for _, m := range n.members() {
-			count += process.Truth(m.identity() == nil)
-		}
-		return count
-	})
-}

@@ -12,8 +12,6 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/agent/jwtsvid"
-	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/internal/task"
 	"github.com/chancery-project/chancery/rotate"
 	"github.com/chancery-project/chancery/sds/consumers"
 	"github.com/chancery-project/chancery/sync/client"
@@ -61,10 +59,6 @@ type IdentityConfig struct {
 
 	// The rest is optional.
 	jwt      *jwtsvid.Config
-	agent    *assembly     // has the socket, and answers the server's queries
-	programs *programs     // reports the programs that fail to use their SVIDs
-	labels   *task.Failure // why the workload's labels cannot be read
-	cache    *svidCache    // receives the roots and CRLs
 	observer renewalObserver
 	stopped  <-chan struct{} // closed when the agent stops
 }
@@ -100,9 +94,7 @@ func (k *IdentityManager) init(ctx context.Context, c IdentityConfig, r *request
 	}
 	if c.jwt != nil {
 		id := jwtsvid.Identity{ID: r.id, PodUID: r.podUID, Registration: r.registration}
-		tokens := *c.jwt
-		tokens.Revocations = c.Client.Closures
-		k.jwt = tokens.NewSource(ctx, id, r.client, c.Logger)
+		k.jwt = c.jwt.NewSource(ctx, id, r.client, c.Logger)
 	}
 }
 
@@ -128,9 +120,6 @@ func (k *IdentityManager) afterRenewal(err error) {
 	}
 }
 
-// Connected cuts short the backoff of a failing renewal, because a server is reachable again.
-func (k *IdentityManager) Connected() { k.Retry(2 * time.Second) }
-
 // Run keeps the SVID, roots and CRLs up to date until ctx is canceled. It is for a manager with its own client.
 // A pool's members share one Sync stream, and run only their rotate.Rotator.
 func (k *IdentityManager) Run(ctx context.Context) error {
@@ -139,41 +128,13 @@ func (k *IdentityManager) Run(ctx context.Context) error {
 
 func (k *IdentityManager) sync(ctx context.Context) error { return k.requester.client.Sync(ctx, k) }
 
-// Applied caches the roots and CRLs.
-func (k *IdentityManager) Applied(u *chanceryv1.SyncUpdate) {
-	if k.config.cache != nil {
-		k.config.cache.setUpdate(u)
-	}
-	k.retryIfRestored()
-}
-
-// Journaled tells the consumer table that a server has recorded the deliveries that the table has not stored yet.
-// number is the ConsumersState.unrecorded that the server has taken over.
-func (k *IdentityManager) Journaled(number uint64) {
-	if k.config.Table != nil {
-		k.config.Table.Journaled(number)
-	}
-}
-
-// Report answers a server's query.
-func (k *IdentityManager) Report(podUID string) []byte { return k.config.agent.report(podUID) }
-
 // checkpoints returns the latest checkpoint of each issuance log, concatenated.
 func (k *IdentityManager) checkpoints() string {
 	return strings.Join(k.requester.client.Checkpoints(), "\n")
 }
 
-// Served returns the SVID, if there is one.
-func (k *IdentityManager) Served() ([]*trust.Identity, <-chan struct{}) {
-	id, changed := k.Current()
-	if id == nil {
-		return nil, changed
-	}
-	return []*trust.Identity{id}, changed
-}
-
-// ready returns nil if the manager has an identity within its validity period.
-func ready(k *IdentityManager) error {
+// checkValidity returns nil if the manager has an identity within its validity period.
+func (k *IdentityManager) checkValidity() error {
 	id, _ := k.Current()
 	if id == nil {
 		return errors.New("no identity yet")

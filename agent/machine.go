@@ -5,10 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"slices"
 	"strings"
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/durable"
@@ -16,7 +18,6 @@ import (
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/machine/selector"
 	"github.com/chancery-project/chancery/sds"
-	"github.com/chancery-project/chancery/sds/socket"
 	"github.com/chancery-project/chancery/sync/client"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -28,7 +29,7 @@ const refusalNotEnrolled = "MACHINE_NOT_ENROLLED"
 type machine struct {
 	*pool
 	attestor    selector.Attestor
-	policies    *machinePolicies
+	extensions  extensionParts
 	viewChanged notify.Signal // the view of some caller may have changed
 
 	list *registrationList // guarded by mu
@@ -45,28 +46,38 @@ type registrationList struct {
 	replaced chan struct{} // closed when there is a newer list
 }
 
-func newMachine(s *Settings, c IdentityConfig, reg prometheus.Registerer) (_ *machine, err error) {
-	c.Client.Token = s.enrolled.Token
-	c.Client.RootsAt = "the enrollment, " + s.ServerRoots
+func newMachine(s *Settings) *machine {
 	m := &machine{list: &registrationList{replaced: make(chan struct{})}}
 	m.attestor.ContainerSockets = s.Machine.ContainerSockets
 	if m.attestor.ContainerSockets == nil {
 		m.attestor.ContainerSockets = selector.DefaultContainerSockets()
 	}
-	m.policies, err = newMachinePolicies(m, s.rulesConfig(c, reg))
+	return m
+}
+
+func (m *machine) offer(h *Host) { h.Machine = m }
+
+func (m *machine) open(c modeConfig) (err error) {
+	c.identities.Client.Token = c.settings.enrolled.Token
+	c.identities.Client.RootsAt = "the enrollment, " + c.settings.ServerRoots
+	m.extensions = c.extensions
+	m.pool, err = newPool(c, m, errors.New("no server has listed the registrations of this machine yet"))
 	if err != nil {
-		return nil, err
+		return err
 	}
-	c.Client.Policies = m.policies
-	m.pool, err = newPool(s, c, m, errors.New("no server has listed the registrations of this machine yet"))
-	if err != nil {
-		return nil, err
-	}
-	reg.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+	c.metrics.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "chancery_agent_registrations",
 		Help: "Registrations that the agent serves, including the machine's own identity (machine mode).",
 	}, func() float64 { return float64(len(m.current().all)) }))
-	return m, nil
+	return nil
+}
+
+// Name implements Machine.
+func (m *machine) Name() string { return m.settings.enrolled.Name }
+
+// Registered implements Machine.
+func (m *machine) Registered(path string) bool {
+	return slices.ContainsFunc(m.current().all, func(r *registration) bool { return r.id.Path() == path })
 }
 
 // run restores the cached registrations of the current enrollment, and then keeps them up to date until ctx is
@@ -156,7 +167,7 @@ func (m *machine) SetRegistrations(ctx context.Context, list *chanceryv1.Machine
 		m.evict("the server removed it", list.GetVersion())
 		return
 	}
-	defer m.policies.listed()
+	defer m.extensions.listed()
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	switch {
@@ -224,28 +235,24 @@ func (m *machine) evict(why string, version uint64) {
 	if old.evicted != nil {
 		return
 	}
-	m.policies.listed()
+	m.extensions.listed()
 	durable.RemoveBounded(m.cache.file.Path) // in case the agent could not load it, and so would not replace it
 	m.cache.save()
 	m.config.Logger.Error("withdrew all identities", "reason", err.Error())
 }
 
 func (m *machine) configure(c *sds.Config) {
-	c.Also = m.policies.services
 	c.Withdraws = true
 	c.Executables = true
 }
 
-func (m *machine) rulesOf(peer socket.Peer) (*Rules, error) { return m.policies.rulesOf(peer) }
-
 func (m *machine) ready() error { return m.readyFor(kindRegistration) }
 
-// pages offers the pages about registrations and policies only on a loopback address.
+// pages offers the page about registrations only on a loopback address.
 func (m *machine) pages() map[string]func() string {
 	pages := map[string]func() string{"/checkpoints": m.checkpoints}
 	if addr, err := netip.ParseAddrPort(m.settings.Metrics); err == nil && addr.Addr().IsLoopback() {
 		pages["/registrations"] = m.String
-		pages["/policies"] = m.policies.String
 	}
 	return pages
 }
@@ -266,4 +273,22 @@ func (m *machine) String() string {
 		lines = append(lines, fmt.Sprintf("%s %q: %s", r, r.spec.Selectors, svid))
 	}
 	return strings.Join(lines, "\n")
+}
+
+func (m *machine) describe(_ string, out *adminv1.AgentReport) {
+	out.ListError = m.listError()
+	all := m.members()
+	for _, r := range all[:min(len(all), maxReportedIdentities)] {
+		out.Identities = append(out.Identities, r.describe(r.name))
+	}
+	out.Omitted = uint32(len(all) - len(out.Identities))
+}
+
+func (m *machine) workloads() (all []workload) {
+	for _, r := range m.current().all {
+		if member := m.memberOf(r); member != nil {
+			all = append(all, workload{IdentityManager: member.IdentityManager, probes: strings.Join(r.spec.Probes, ",")})
+		}
+	}
+	return all
 }

@@ -111,7 +111,20 @@ func (c *caller) match(list *registrationList, process *selector.Process) (match
 		}
 	}
 	c.verdicts = verdicts
-	return c.machine.policies.keepDefault(c.peer, matched), failure
+	if path, pinned := c.machine.extensions.pinnedIdentity(c.peer); pinned {
+		matched = withDefault(matched, path)
+	}
+	return matched, failure
+}
+
+// withDefault moves the registration of a path to the front. If there is none, the process gets no identity, because it
+// would use another one in that identity's place.
+func withDefault(matched []*registration, path string) []*registration {
+	i := slices.IndexFunc(matched, func(r *registration) bool { return r.id.Path() == path })
+	if i < 0 {
+		return nil
+	}
+	return slices.Concat(matched[i:i+1], matched[:i], matched[i+1:])
 }
 
 // awaitSVIDs waits for the first request of each registration, so that a caller does not get a partial set with the
@@ -240,4 +253,29 @@ func mergeViews(parts []*sds.View, hintOf func(i int) string) *sds.View {
 	view.Hints = hints
 	view.JWT = tokens
 	return &view
+}
+
+
+// revocationOf returns a function that reports whether the process's default identity is revoked or gone. It follows
+// the list of registrations, because an update of a registration replaces its manager.
+func (m *machine) revocationOf(ctx context.Context, peer socket.Peer) func() bool {
+	c, list, err := m.callerOf(ctx, peer)
+	if err != nil {
+		return func() bool { return true }
+	}
+	go c.follow(ctx, list)
+	return func() bool {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		return len(c.matched) == 0 || c.matched[0].revoked()
+	}
+}
+
+// DefaultIdentity implements Machine.
+func (m *machine) DefaultIdentity(peer socket.Peer) (trust.ID, context.Context, error) {
+	c, _, err := m.callerOf(context.Background(), peer)
+	if err != nil {
+		return trust.ID{}, nil, err
+	}
+	return c.matched[0].id, c.matched[0].running, nil
 }

@@ -21,41 +21,30 @@ type MachineConfig struct {
 	// engine; root must serve the others. Default: /run/docker.sock, /run/podman/podman.sock, and both under
 	// /run/user/{uid}.
 	ContainerSockets []string `json:"containerSockets,omitempty"`
-	// MeshCluster is the entry of the server's mesh.clusters whose services and pods the machine's proxies call. It is
-	// needed only if there are several. Default: the only one, or else none.
-	MeshCluster string `json:"meshCluster,omitempty"`
 }
 
-// FromConfig validates a Config that does not come from a file. Paths are relative to the working directory.
-func FromConfig(c Config) (*Settings, error) { return (&Settings{Config: c}).complete() }
 
 // checkMachine rejects the keys that have no meaning in machine mode. It runs before defaults are set.
-func (s *Settings) checkMachine() error {
-	if s.Machine == nil {
+func checkMachine(c *Config, uses KeyUses) error {
+	if c.Machine == nil {
 		return nil
 	}
-	for _, socket := range s.Machine.ContainerSockets {
+	for _, socket := range c.Machine.ContainerSockets {
 		if !strings.HasPrefix(socket, "/") {
 			return fmt.Errorf("machine.containerSockets: %.80q is not an absolute path", socket)
 		}
 	}
 	const enrollment, registrations = "the enrollment determines it", "registrations determine the identities"
-	const entry = "a workload has the labels of its WorkloadEntry"
-	for _, f := range []struct {
-		name string
-		set  bool
-		why  string
-	}{
-		{"node", s.Node != nil, "an agent has one mode"},
-		{"identity", s.Identity != "", registrations}, {"allowUIDs", s.AllowUIDs != nil, registrations},
-		{"serverRoots", s.ServerRoots != "", enrollment}, {"tokenFile", s.TokenFile != "", enrollment},
-		{"trustDomain", s.TrustDomain != "", enrollment}, {"cluster", s.Cluster != "", enrollment},
-		{"bundle", s.Bundle != "", enrollment}, {"files", s.Files != nil, "every workload could read them"},
-		{"labels", s.Labels != nil, entry}, {"labelsFile", s.LabelsFile != "", entry},
-		{"gateway", s.Gateway != nil, entry},
-	} {
-		if f.set {
-			return fmt.Errorf("%s cannot be combined with machine, because %s; remove one", f.name, f.why)
+	for _, key := range append([]ModeKey{
+		{"node", c.Node != nil, "an agent has one mode"},
+		{"identity", c.Identity != "", registrations}, {"allowUIDs", c.AllowUIDs != nil, registrations},
+		{"serverRoots", c.ServerRoots != "", enrollment}, {"tokenFile", c.TokenFile != "", enrollment},
+		{"trustDomain", c.TrustDomain != "", enrollment}, {"cluster", c.Cluster != "", enrollment},
+		{"bundle", c.Bundle != "", enrollment}, {"files", c.Files != nil, "every workload could read them"},
+	}, uses.SidecarOnly...) {
+		if key.Set {
+			return fmt.Errorf("%s cannot be combined with machine, because %s; remove one",
+				key.Name, key.WhyNotOnMachine)
 		}
 	}
 	return nil

@@ -1,25 +1,21 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"maps"
-	"net/netip"
 	"slices"
-	"strconv"
 	"strings"
-	"sync/atomic"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
-
-	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/notify"
 	"github.com/chancery-project/chancery/sds"
 	"github.com/chancery-project/chancery/sds/socket"
-	"github.com/chancery-project/chancery/sync/client"
 )
 
 const (
@@ -33,50 +29,37 @@ const (
 
 // node serves every pod of a node over one Sync stream.
 type node struct {
+	conns     *socket.Pods  // the socket's connections, by pod
+	reconnect chan struct{} // a value closes the Sync stream, so that another server is tried
+	pods      podTable      // guarded by the pool's mu
+
+	// open sets these.
 	*pool
-	conns     *socket.Pods // the socket's connections, by pod
-	policies  *nodePolicies
-	latency   prometheus.Histogram
-	reconnect chan struct{}   // a value closes the Sync stream, so that another server is tried
-	pods      map[string]*pod // by UID; guarded by mu
-	listed    bool            // a synced server has listed the pods since the start; guarded by mu
-	following bool            // the stream that sent the list is still open; guarded by mu
-
-	named map[[2]string]*pod // pods by namespace and name; nil until a broker asks after a change; guarded by mu
-
-	ownUID atomic.Pointer[string] // of the agent's pod, once it is known
+	ownPod     ownPod
+	starter    podStarter
+	extensions extensionParts
 }
 
-var (
-	_ client.NodeHandler = (*node)(nil)
-	_ client.Renamer     = (*node)(nil)
-)
+func newNode(s *Settings) *node {
+	n := &node{conns: &socket.Pods{Of: s.PodUID}, reconnect: make(chan struct{})}
+	n.conns.InOwnPod = n.ownPod.contains
+	return n
+}
 
-func newNode(s *Settings, c IdentityConfig, reg prometheus.Registerer) (_ *node, err error) {
-	n := &node{
-		conns: &socket.Pods{Of: s.podUID}, reconnect: make(chan struct{}), pods: map[string]*pod{},
-		latency: prometheus.NewHistogram(prometheus.HistogramOpts{
-			Name: "chancery_agent_pod_ready_seconds",
-			Help: "Seconds from learning of a pod to receiving its first SVID (node mode).",
-		}),
-	}
-	n.conns.InOwnPod = func(p socket.Peer) bool {
-		return (p.PodUID != "" && p.PodUID == n.ownPodUID()) || IsSibling(p)
-	}
-	n.policies, err = newNodePolicies(n, s.rulesConfig(c, reg))
+func (n *node) offer(h *Host) { h.Node = n }
+
+func (n *node) open(c modeConfig) (err error) {
+	n.pool, err = newPool(c, n, errors.New("no server has listed the pods of this node yet"))
 	if err != nil {
-		return nil, err
+		return err
 	}
-	c.Client.Policies = n.policies
-	n.pool, err = newPool(s, c, n, errors.New("no server has listed the pods of this node yet"))
-	if err != nil {
-		return nil, err
-	}
-	n.declareLimits(reg)
-	reg.MustRegister(n.latency, n.podsWithoutSVID(), prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "chancery_agent_pods", Help: "Pods that the agent serves on this node (node mode).",
-	}, func() float64 { return float64(len(n.all())) }))
-	return n, nil
+	latency := newPodLatency()
+	n.ownPod.token = c.identities.Client.Token
+	n.starter = podStarter{pool: n.pool, domain: c.settings.domain, files: c.settings.Files, latency: latency}
+	n.extensions = c.extensions
+	c.metrics.MustRegister(latency)
+	registerNodeMetrics(c.metrics, n.all, n.members)
+	return nil
 }
 
 func (n *node) run(ctx context.Context) error {
@@ -88,13 +71,38 @@ func (n *node) run(ctx context.Context) error {
 			n.addPod(ctx, e)
 		}
 	})
-	return runAll(ctx, n.sync, n.cache.run, n.releaseTerminated, n.serveCapture)
+	releaser := podReleaser{
+		table: n.config.Table, attestor: NewAttestor(n.settings.Node.CgroupRoot), deleted: n.deleted,
+		logger: n.config.Logger,
+	}
+	return runAll(ctx, n.sync, n.cache.run, releaser.run)
+}
+
+// addPod starts serving e.Pod, unless it is invalid. n.mu is held.
+func (n *node) addPod(ctx context.Context, e cacheEntry) {
+	if p := n.starter.start(ctx, e); p != nil {
+		n.pods.add(p)
+	}
+}
+
+// pod returns the pod with a UID, or nil.
+func (n *node) pod(uid string) *pod {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.pods.byUID[uid]
+}
+
+// deleted keeps the UIDs of the pods that are known to be deleted. Without a current list, none is.
+func (n *node) deleted(uids []string) []string {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return slices.DeleteFunc(uids, func(uid string) bool { return n.listErr != nil || n.pods.byUID[uid] != nil })
 }
 
 // all returns the pods, sorted by UID.
 func (n *node) all() []*pod {
 	n.mu.Lock()
-	pods := slices.Collect(maps.Values(n.pods))
+	pods := slices.Collect(maps.Values(n.pods.byUID))
 	n.mu.Unlock()
 	slices.SortFunc(pods, func(a, b *pod) int { return strings.Compare(a.uid, b.uid) })
 	return pods
@@ -116,87 +124,12 @@ func (n *node) cacheEntries() (entries []cacheEntry, changed <-chan struct{}) {
 	return entries, changed
 }
 
-func specOf(m *chanceryv1.NodePod) *podSpec {
-	inMemory, _ := strconv.ParseBool(m.GetKeysInMemory()) // any other value makes rotations wait, which is safe
-	return &podSpec{
-		m.GetUid(), m.GetNamespace(), m.GetName(), m.GetServiceAccount(), m.GetLabels(),
-		m.GetProbe(), m.GetIp(), inMemory, registrationsOf(m),
-	}
-}
-
-// SetPods starts fetching SVIDs for new pods and evicts those that are gone.
-func (n *node) SetPods(ctx context.Context, list *chanceryv1.NodePods) {
-	defer n.changed.Notify()
-	if list.GetError() != "" {
-		n.setStalePods(ctx, list)
-		return
-	}
-	n.mu.Lock()
-	gone := maps.Clone(n.pods)
-	for _, m := range list.GetPods() {
-		spec := specOf(m)
-		if p := n.pods[spec.UID]; p != nil {
-			p.spec.Store(spec)
-			n.setRegistrations(p, nil)
-			delete(gone, spec.UID)
-		} else {
-			n.addPod(ctx, cacheEntry{Pod: spec})
-		}
-	}
-	maps.DeleteFunc(n.pods, func(uid string, _ *pod) bool { return gone[uid] != nil })
-	n.listErr = nil
-	n.listed = true
-	n.following = true
-	n.named = nil
-	n.mu.Unlock()
-	for _, p := range gone {
-		p.evict()
-		n.conns.Disconnect(p.uid)
-		p.logger.Info("pod is gone; evicted its identity")
-	}
-	n.policies.podsListed()
-}
-
-// setStalePods handles a list with an error, which has the pods that a cut-off server last saw, if any. It may be older
-// than what the agent knows, so it evicts nothing, and only fills the gaps of a restarted agent's cache.
-func (n *node) setStalePods(ctx context.Context, list *chanceryv1.NodePods) {
-	n.mu.Lock()
-	n.listErr = fmt.Errorf("the server does not list the pods of this node: %.500s", list.GetError())
-	n.config.Logger.Warn("new pods get no identity", "reason", n.listErr.Error())
-	for _, m := range list.GetPods() {
-		if !n.listed && n.pods[m.GetUid()] == nil {
-			n.addPod(ctx, cacheEntry{Pod: specOf(m)})
-		}
-	}
-	n.mu.Unlock()
-	if len(list.GetPods()) > 0 {
-		n.policies.podsListed()
-	}
-}
-
-func (n *node) Reconnect() <-chan struct{} { return n.reconnect }
-
-// Disconnected records that the Sync stream has closed, so that the agent may now miss new pods.
-func (n *node) Disconnected() {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	n.following = false
-}
-
-// mayLackPods returns why a pod that the agent does not know may be on its node nevertheless. mu is held.
-func (n *node) mayLackPods() error {
-	if n.listErr == nil && !n.following {
-		return errors.New("no server has listed the pods of this node since the last connection ended")
-	}
-	return n.listErr
-}
-
 // podOf returns the pod of a caller. The error is an *sds.Refused, unless ctx was canceled.
 func (n *node) podOf(ctx context.Context, peer socket.Peer) (*pod, error) {
 	if peer.PodError != nil {
 		return nil, peer.PodError
 	}
-	p, listErr := n.awaitPod(ctx, func() *pod { return n.pods[peer.PodUID] })
+	p, listErr := n.awaitPod(ctx, func() *pod { return n.pods.byUID[peer.PodUID] })
 	switch {
 	case p != nil:
 		return p, nil
@@ -219,7 +152,7 @@ func (n *node) awaitPod(ctx context.Context, find func() *pod) (_ *pod, listErr 
 		changed := n.changed.Next()
 		n.mu.Lock()
 		p := find()
-		listErr = n.mayLackPods()
+		listErr = cmp.Or(n.listErr, n.pods.mayBeIncomplete())
 		n.mu.Unlock()
 		if p != nil || !clock.Await(ctx, changed) {
 			return p, listErr
@@ -227,10 +160,7 @@ func (n *node) awaitPod(ctx context.Context, find func() *pod) (_ *pod, listErr 
 	}
 }
 
-func (n *node) configure(c *sds.Config) {
-	c.Pods = n.conns
-	c.Also = n.policies.services
-}
+func (n *node) configure(c *sds.Config) { c.Pods = n.conns }
 
 // attest returns the source of the views of a caller's pod.
 func (n *node) attest(ctx context.Context, peer socket.Peer) (sds.Source, error) {
@@ -249,9 +179,40 @@ func (n *node) attest(ctx context.Context, peer socket.Peer) (sds.Source, error)
 func (n *node) ready() error { return n.readyFor(kindPod) }
 
 func (n *node) pages() map[string]func() string {
-	pages := map[string]func() string{"/checkpoints": n.checkpoints}
-	if addr, err := netip.ParseAddrPort(n.settings.Metrics); err == nil && addr.Addr().IsLoopback() {
-		pages["/policies"] = n.policies.String // elsewhere, any pod could read the policies of the others
-	}
-	return pages
+	return map[string]func() string{"/checkpoints": n.checkpoints}
 }
+
+func (n *node) revocationOf(_ context.Context, peer socket.Peer) func() bool {
+	p := n.pod(peer.PodUID)
+	return func() bool { return p == nil || p.revoked() }
+}
+
+func (n *node) workloads() (all []workload) {
+	for _, p := range n.all() {
+		all = p.appendWorkloads(all)
+	}
+	return all
+}
+
+func (n *node) describe(podUID string, out *adminv1.AgentReport) {
+	out.ListError = n.listError()
+	if p := n.pod(podUID); p != nil {
+		out.Identities = append(out.Identities, p.describe(""))
+		out.Registered = p.registered.describe()
+	}
+}
+
+// PodOf implements Node.
+func (n *node) PodOf(ctx context.Context, peer socket.Peer) (Pod, error) {
+	p, err := n.podOf(ctx, peer)
+	if err != nil {
+		return nil, err
+	}
+	return p, nil
+}
+
+// Pods implements Node.
+func (n *node) Pods() []Pod { return collect.Map(n.all(), func(p *pod) Pod { return p }) }
+
+// Connections implements Node.
+func (n *node) Connections() *socket.Pods { return n.conns }

@@ -3,15 +3,18 @@ package agent
 import (
 	"cmp"
 	"context"
-	"path/filepath"
+	"log/slog"
+	"net/netip"
+	"slices"
+	"strconv"
+	"strings"
 	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/sds"
-	"github.com/chancery-project/chancery/trust"
 )
 
 // podSpec is a pod as the server described it. It is immutable.
@@ -34,11 +37,8 @@ func (s *podSpec) isNamed(namespace, name string) bool {
 	return s.Namespace == namespace && s.Name == name
 }
 
-func (s *podSpec) workload() policy.Workload {
-	return policy.Workload{
-		Namespace: s.Namespace, Name: s.Name, ServiceAccount: s.ServiceAccount, Labels: s.Labels,
-		Gateway: policy.GatewayOf(s.Labels),
-	}
+func (s *podSpec) info() PodInfo {
+	return PodInfo{UID: s.UID, Namespace: s.Namespace, Name: s.Name, ServiceAccount: s.ServiceAccount, Labels: s.Labels}
 }
 
 // pod is the identity of one pod. Pods of the same service account have separate keys.
@@ -54,31 +54,33 @@ type pod struct {
 	waitingSince time.Time // zero once the pod has had an SVID
 }
 
-// addPod starts keeping an SVID for e.Pod, beginning with the cached one if e has one. n.mu is held.
-func (n *node) addPod(ctx context.Context, e cacheEntry) {
-	spec := e.Pod
-	name := spec.Namespace + "/" + spec.Name
-	id, err := trust.WorkloadID(n.settings.domain, spec.Namespace, spec.ServiceAccount)
-	if err != nil {
-		n.config.Logger.Error("pod has no valid SPIFFE ID", "pod", name, "reason", err.Error())
-		return
+// Info implements Pod.
+func (p *pod) Info() PodInfo { return p.spec.Load().info() }
+
+// Context implements Pod.
+func (p *pod) Context() context.Context { return p.ctx }
+
+// Logger implements Pod.
+func (p *pod) Logger() *slog.Logger { return p.logger }
+
+// appendWorkloads appends the pod's registered identities, and then its own. Only its own has the pod's probes.
+func (p *pod) appendWorkloads(all []workload) []workload {
+	spec := p.spec.Load()
+	ip, _ := netip.ParseAddr(spec.IP)
+	w := workload{pod: p.name, podUID: p.uid, podIP: ip, podSpec: spec}
+	var paths []string
+	for _, m := range p.registered.members() { // first, because programs.ofExtensions uses a pod's last entry
+		w.IdentityManager = m.IdentityManager
+		all = append(all, w)
+		if id, _ := m.Current(); id != nil {
+			paths = append(paths, id.ID.Path())
+		}
 	}
-	p := &pod{uid: spec.UID, latency: n.latency}
-	p.spec.Store(spec)
-	if len(e.Chain) == 0 {
-		p.waitingSince = time.Now()
-	}
-	served := &sds.Pod{Name: name}
-	for _, dir := range n.settings.Files {
-		served.Dirs = append(served.Dirs, filepath.Join(dir, spec.Namespace, spec.ServiceAccount))
-	}
-	p.poolMember = n.start(ctx, memberConfig{
-		subject: subject{kind: kindPod, id: id, podUID: p.uid},
-		name:    name, cached: e, observer: p, pod: served, registrations: &p.registered.changed,
-	})
-	n.setRegistrations(p, e.Registered)
-	n.pods[p.uid] = p
-	n.named = nil
+	slices.Sort(paths)
+	w.IdentityManager = p.IdentityManager
+	w.probes = spec.Probe
+	w.otherPaths = strings.Join(paths, " ")
+	return append(all, w)
 }
 
 // afterRenewal implements renewalObserver. It measures the wait for the pod's first SVID.
@@ -99,4 +101,12 @@ func (p *pod) source() (*sds.View, <-chan struct{}) {
 		view.Workload = &inMemory
 	}
 	return view, changed
+}
+
+func specOf(m *chanceryv1.NodePod) *podSpec {
+	inMemory, _ := strconv.ParseBool(m.GetKeysInMemory()) // any other value makes rotations wait, which is safe
+	return &podSpec{
+		m.GetUid(), m.GetNamespace(), m.GetName(), m.GetServiceAccount(), m.GetLabels(),
+		m.GetProbe(), m.GetIp(), inMemory, registrationsOf(m),
+	}
 }

@@ -9,14 +9,13 @@ import (
 
 	"google.golang.org/grpc/codes"
 
+	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/api/delivery"
-	"github.com/chancery-project/chancery/api/syncwire"
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/notify"
 	"github.com/chancery-project/chancery/sds"
 	"github.com/chancery-project/chancery/sync/client"
-	"github.com/chancery-project/chancery/trust"
 )
 
 // This file gives a pod the further identities that registrations grant it. The Workload API serves them first, and
@@ -65,76 +64,6 @@ type podRegistrations struct {
 	view     *sds.View   // the pod's own view, with Workload set to workload
 }
 
-// setRegistrations starts, renews and evicts SVIDs to match the registrations in the pod's spec. cached has SVIDs to
-// begin with, by path, and may be nil. n.mu is held.
-func (n *node) setRegistrations(p *pod, cached map[string]*cacheEntry) {
-	r := &p.registered
-	specs := p.spec.Load().Registrations
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if slices.EqualFunc(r.all, specs, func(a podRegistration, b podRegistrationSpec) bool {
-		return a.podRegistrationSpec == b
-	}) {
-		return
-	}
-	if r.workload != nil {
-		// The present view is served until the new SVIDs arrive. Views are built on request, so it may be outdated.
-		p.buildView()
-	}
-	gone := collect.Index(r.all, func(old podRegistration) string { return old.Path })
-	r.all = nil
-	r.parts = nil
-	for _, spec := range specs {
-		old, known := gone[spec.Path]
-		delete(gone, spec.Path)
-		switch {
-		case spec.Path == "": // the pod's own SVID serves
-		case !known || old.registeredSVID == nil:
-			old.registeredSVID = n.keepRegistered(p, spec.Path, cached[spec.Path])
-		case old.Revision != spec.Revision:
-			old.Renew(renameSpread)
-		}
-		r.all = append(r.all, podRegistration{spec, old.registeredSVID})
-	}
-	for path, old := range gone {
-		if old.registeredSVID != nil {
-			old.evict()
-			old.logger.Info("the pod's registration was removed; withdrew its identity", "path", path)
-		}
-	}
-	r.changed.Notify()
-}
-
-// keepRegistered starts keeping an SVID for as long as the pod's own. It returns nil for an invalid path. n.mu is held.
-func (n *node) keepRegistered(p *pod, path string, cached *cacheEntry) *registeredSVID {
-	id, err := trust.ParseID(n.settings.domain.URI() + path)
-	if err != nil {
-		p.logger.Error("ignoring an invalid registration", "reason", err.Error())
-		return nil
-	}
-	if cached == nil {
-		cached = new(cacheEntry)
-	}
-	s := &registeredSVID{since: time.Now(), changed: &p.registered.changed}
-	s.poolMember = n.start(p.ctx, memberConfig{
-		subject: subject{kind: kindPod, id: id, podUID: p.uid, registration: syncwire.PodRegistration},
-		name:    p.name, cached: *cached, observer: s,
-	})
-	// Signal each change of the SVID, and also the end of firstAnswerWait, when updates stop waiting for it.
-	n.workers.Go(func() {
-		for waited := time.After(firstAnswerWait); s.ctx.Err() == nil; {
-			_, next := s.views.current()
-			s.changed.Notify()
-			select {
-			case <-next:
-			case <-waited:
-			case <-s.ctx.Done():
-			}
-		}
-	})
-	return s
-}
-
 // afterRenewal implements renewalObserver.
 func (s *registeredSVID) afterRenewal(err error) {
 	// A replica that does not know the registration is behind the one that listed it.
@@ -154,6 +83,18 @@ func (r *podRegistrations) members() (all []*poolMember) {
 	for _, x := range r.all {
 		if x.registeredSVID != nil {
 			all = append(all, x.poolMember)
+		}
+	}
+	return all
+}
+
+// describe reports the registrations that have an SVID of their own.
+func (r *podRegistrations) describe() (all []*adminv1.AgentIdentity) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, x := range r.all {
+		if x.registeredSVID != nil {
+			all = append(all, x.describe(x.Path))
 		}
 	}
 	return all

@@ -15,6 +15,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/notify"
+	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/sync/client"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -26,6 +27,7 @@ type pool struct {
 	client   *client.Client
 	cache    *svidCache
 	owner    poolOwner
+	status   agentStatus
 
 	workers sync.WaitGroup // the goroutines of all members
 	changed notify.Signal  // a member or an SVID changed
@@ -47,12 +49,15 @@ type poolOwner interface {
 }
 
 // newPool returns an empty pool. Until a server lists the members, the agent is not ready, for the reason unlisted.
-func newPool(s *Settings, c IdentityConfig, owner poolOwner, unlisted error) (*pool, error) {
-	cache, err := openCache(s, owner, c.Logger)
+func newPool(c modeConfig, owner poolOwner, unlisted error) (*pool, error) {
+	cache, err := openCache(c.settings, owner, c.identities.Logger)
 	if err != nil {
-		return nil, s.configError(err)
+		return nil, c.settings.configError(err)
 	}
-	return &pool{settings: s, config: c, client: c.newClient(), cache: cache, owner: owner, listErr: unlisted}, nil
+	return &pool{
+		settings: c.settings, config: c.identities, client: c.identities.newClient(), cache: cache, owner: owner,
+		status: c.status, listErr: unlisted,
+	}, nil
 }
 
 // restore loads the cache, and calls add for each entry with p.mu held.
@@ -67,8 +72,8 @@ func (p *pool) restore(add func(cacheEntry)) {
 	}
 }
 
-// spawn runs a goroutine that the pool waits for, unless ctx is canceled.
-func (p *pool) spawn(ctx context.Context, run component) {
+// Go runs a goroutine that the pool waits for, unless ctx is canceled.
+func (p *pool) Go(ctx context.Context, run Component) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if ctx.Err() == nil {
@@ -87,7 +92,7 @@ func (p *pool) sync(ctx context.Context) error { return p.client.Sync(ctx, p.own
 // The exported methods below implement client.PoolHandler.
 
 func (p *pool) Journaled(number uint64)     { p.config.Table.Journaled(number) }
-func (p *pool) Report(podUID string) []byte { return p.config.agent.report(podUID) }
+func (p *pool) Report(podUID string) []byte { return p.status.report(podUID) }
 
 // Applied saves an update, and lets the members whose identities it restores renew.
 func (p *pool) Applied(u *chanceryv1.SyncUpdate) {
@@ -180,14 +185,13 @@ func (p *pool) Consumers() (*chanceryv1.ConsumersState, <-chan struct{}) {
 		}
 		addHeld(s, ids[i], m.RenewsAt(), pod)
 	}
-	s.Programs = p.config.programs.report(generation)
-	s.Workloads, _ = p.config.agent.deliveries()
+	p.status.addEvidence(s, generation)
 	return s, changed
 }
 
 // Notices describes the clients that ignore CRLs, a member that is ignored, and the members that get no CRLs.
 func (p *pool) Notices() []string {
-	out := p.config.agent.notEnforcing()
+	out := p.status.notEnforcing()
 	p.mu.Lock()
 	if p.ignored != "" {
 		out = append(out, syncwire.NoticeFallback+p.ignored)
@@ -203,7 +207,7 @@ func (p *pool) Notices() []string {
 
 // Names returns the requested trust domains that are unknown, and the requested names in former trust domains.
 func (p *pool) Names() (unknown, former []string) {
-	return namesOf(p.config.agent.server.Streams(), p.latestBundle())
+	return namesOf(p.status.streams(), p.latestBundle())
 }
 
 // managers returns the managers of the members that have an SVID.
@@ -229,7 +233,7 @@ func (p *pool) readyFor(kind string) error {
 	anyValid := false
 	for _, m := range p.owner.members() {
 		failure := m.failure.Load()
-		if ready(m.IdentityManager) == nil {
+		if m.checkValidity() == nil {
 			anyValid = true
 		} else if failure != nil {
 			return fmt.Errorf("%s has no valid SVID: %w", m, *failure)
@@ -242,3 +246,12 @@ func (p *pool) readyFor(kind string) error {
 }
 
 func (p *pool) checkpoints() string { return strings.Join(p.client.Checkpoints(), "\n") }
+
+func (p *pool) listError() string {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.listErr == nil {
+		return ""
+	}
+	return text.Shorten(p.listErr.Error(), maxReportedText)
+}

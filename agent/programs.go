@@ -8,7 +8,6 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -21,28 +20,18 @@ import (
 	"github.com/chancery-project/chancery/api/syncwire"
 	"github.com/chancery-project/chancery/internal/task"
 	"github.com/chancery-project/chancery/internal/text"
-	"github.com/chancery-project/chancery/mesh"
-	"github.com/chancery-project/chancery/mesh/capture"
-	"github.com/chancery-project/chancery/mesh/handshakes"
-	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/sds/consumers"
-	"github.com/chancery-project/chancery/sds/socket"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/tlsprobe"
 )
 
 // This file reports the programs that fail to use their SVIDs or roots, or that a CA rotation must wait for. It has
-// four sources: probes of declared listeners, consumers that reject updates, refused renewals, and the proxies' failed
-// handshakes. In a ReportedProgram, Untested and Stuck make a rotation wait, and Failure names a fault. FailingFor is
+// four sources: probes of declared listeners, consumers that reject updates, refused renewals, and the agent's
+// extensions. In a ReportedProgram, Untested and Stuck make a rotation wait, and Failure names a fault. FailingFor is
 // set only if the program is known to have worked before.
 
-const (
-	// reloadGrace is how long a reload or an update may fail before that is reported. It is retried meanwhile.
-	reloadGrace = 5 * time.Second
-	// watchTime is how long a rotation waits for failed handshakes after an SVID has moved to another root, if the
-	// agent's proxies have traffic.
-	watchTime = 15 * time.Second
-)
+// reloadGrace is how long a reload or an update may fail before that is reported. It is retried meanwhile.
+const reloadGrace = 5 * time.Second
 
 // workload is one identity of the agent, with what its pod or registration declares.
 type workload struct {
@@ -51,15 +40,15 @@ type workload struct {
 	podIP       netip.Addr
 	probes      string // separated by commas
 
-	otherPaths string                 // of the pod's registered identities, separated by spaces
-	proxied    func(port uint16) bool // whether a sidecar terminates the mesh's TLS; nil outside node mode
+	otherPaths string   // of the pod's registered identities, separated by spaces
+	podSpec    *podSpec // nil outside node mode
 }
 
 // programs watches whether the programs behind an agent use their SVIDs and roots. Delivery shows only that they could.
 type programs struct {
 	table      *consumers.Table
-	agent      *assembly
-	handshakes handshakes.Log
+	workloads  func() []workload
+	extensions extensionParts
 	started    time.Time
 	probing    sync.WaitGroup
 
@@ -68,8 +57,6 @@ type programs struct {
 	listeners map[listenerKey]*listener
 	rejecting map[string]rejecting // by consumer
 	svids     map[*IdentityManager]*trust.Identity
-	moved     time.Time                      // when an SVID last moved to another root
-	movedFrom []byte                         // that SVID's earlier issuer
 	delivery  []*chanceryv1.ReportedProgram  // the agent's own failures, from assembly.checkDelivery
 	last      []*chanceryv1.ReportedProgram  // the previous report
 	probed    map[consumers.Listeners]string // why each declaration was not proven then, or ""
@@ -91,8 +78,11 @@ type rejecting struct {
 	worked bool
 }
 
-func newPrograms(a *assembly) *programs {
-	return &programs{table: a.table, agent: a, started: time.Now(), listeners: map[listenerKey]*listener{}}
+func newPrograms(table *consumers.Table, workloads func() []workload, extensions extensionParts) *programs {
+	return &programs{
+		table: table, workloads: workloads, extensions: extensions, started: time.Now(),
+		listeners: map[listenerKey]*listener{},
+	}
 }
 
 func age(since time.Time) *durationpb.Duration {
@@ -113,17 +103,15 @@ func (p *programs) run(ctx context.Context) error {
 }
 
 // report returns the programs that fail or that a rotation must wait for. It first starts the probes that are new, so
-// that no report claims a generation for a listener that is not tested. p may be nil.
+// that no report claims a generation for a listener that is not tested.
 func (p *programs) report(generation uint64) []*chanceryv1.ReportedProgram {
-	if p == nil {
-		return nil
-	}
-	workloads := p.agent.mode.workloads()
+	workloads := p.workloads()
 	declared, failing := p.table.Programs()
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	all, probed := p.ofListeners(workloads, declared, generation)
-	all = slices.Concat(all, p.ofConsumers(failing), p.ofRenewals(workloads), p.ofProxies(workloads), p.ofCRLReaders())
+	all = slices.Concat(all, p.ofConsumers(failing), p.ofRenewals(workloads), p.ofExtensions(workloads),
+		p.ofCRLReaders())
 	for _, x := range p.delivery {
 		all = append(all, proto.CloneOf(x))
 	}
@@ -174,7 +162,7 @@ func (p *programs) ofListeners(
 			}
 			key := listenerKey{
 				manager: w.IdentityManager, protocol: t.Protocol, address: address, otherPaths: w.otherPaths,
-				onHost: w.podUID == "", proxied: w.proxied != nil && w.proxied(t.Port),
+				onHost: w.podUID == "", proxied: w.podSpec != nil && p.extensions.proxied(w.podSpec.info(), t.Port),
 			}
 			l := p.listenerFor(key, inFiles[w.listeners(id)])
 			if x := l.report(id, max(generation, id.Bundle.Generation())); x != nil && !wanted[key] {
@@ -308,46 +296,24 @@ func (p *programs) ofRenewals(workloads []workload) (all []*chanceryv1.ReportedP
 	return all
 }
 
-// ofProxies reports failed handshakes. After an SVID has moved to another root, it makes the rotation wait for
-// watchTime. The rotation could otherwise remove the old root before the first call fails. mu is held.
-func (p *programs) ofProxies(workloads []workload) (all []*chanceryv1.ReportedProgram) {
-	pods := map[string]workload{}
+// ofExtensions tells the extensions of the SVIDs that have moved to another root, and returns the programs that they
+// report. mu is held.
+func (p *programs) ofExtensions(workloads []workload) []*chanceryv1.ReportedProgram {
+	pods := map[string]Workload{}
 	before := p.svids
 	p.svids = make(map[*IdentityManager]*trust.Identity, len(workloads))
 	for _, w := range workloads {
-		pods[w.podUID] = w
+		pods[w.podUID] = Workload{Pod: w.pod, manager: w.IdentityManager}
 		id, _ := w.Current()
 		if id == nil {
 			continue
 		}
 		p.svids[w.IdentityManager] = id
 		if old := before[w.IdentityManager]; old != nil && old != id && !bytes.Equal(rootsAbove(old), rootsAbove(id)) {
-			p.moved = time.Now()
-			p.movedFrom = old.Leaf().AuthorityKeyId
-			p.handshakes.Moved(w.podUID)
+			p.extensions.rootChanged(w.podUID, old.Leaf().AuthorityKeyId)
 		}
 	}
-	for _, f := range p.handshakes.Failures(func(podUID string) bool { return pods[podUID].IdentityManager != nil }) {
-		if w := pods[f.Workload]; !w.revoked() {
-			all = append(all, &chanceryv1.ReportedProgram{
-				Name: f.Who, Pod: w.pod, Why: f.Does, Failure: syncwire.FailedHandshake, FailingFor: age(f.Since),
-			})
-		}
-	}
-	if time.Since(p.moved) < watchTime && p.handshakes.Active() {
-		all = append(all, &chanceryv1.ReportedProgram{
-			Name: "the agent's proxies", Stuck: true, Issuer: p.movedFrom,
-			Why: "are watched for failed handshakes for " + text.Duration(watchTime),
-		})
-	}
-	return all
-}
-
-// recordHandshake records a handshake that a proxy has reported. p may be nil.
-func (p *programs) recordHandshake(peer socket.Peer, h handshakes.Handshake) {
-	if p != nil {
-		p.handshakes.Record(peer.PodUID, h)
-	}
+	return p.extensions.programs(pods)
 }
 
 var failingPrograms = prometheus.NewDesc("chancery_agent_programs_failing",
@@ -383,55 +349,4 @@ func (p *programs) Collect(ch chan<- prometheus.Metric) {
 	for _, kind := range syncwire.Failures {
 		ch <- prometheus.MustNewConstMetric(failingPrograms, prometheus.GaugeValue, counts[kind], kind)
 	}
-}
-
-func (s *sidecar) workloads() []workload { return []workload{{IdentityManager: s.manager}} }
-
-// workloads returns, for each pod, its registered identities and then its own. Only its own identity has the pod's
-// probes.
-func (n *node) workloads() (all []workload) {
-	for _, p := range n.all() {
-		spec := p.spec.Load()
-		ip, _ := netip.ParseAddr(spec.IP)
-		w := workload{pod: p.name, podUID: p.uid, podIP: ip}
-		w.proxied = func(port uint16) bool { return n.proxied(spec, port) }
-		var paths []string
-		for _, m := range p.registered.members() { // first, because ofProxies uses a pod's last entry
-			w.IdentityManager = m.IdentityManager
-			all = append(all, w)
-			if id, _ := m.Current(); id != nil {
-				paths = append(paths, id.ID.Path())
-			}
-		}
-		slices.Sort(paths)
-		w.IdentityManager = p.IdentityManager
-		w.probes = spec.Probe
-		w.otherPaths = strings.Join(paths, " ")
-		all = append(all, w)
-	}
-	return all
-}
-
-// proxied reports whether a sidecar may answer a TLS handshake on a port of a pod.
-func (n *node) proxied(spec *podSpec, port uint16) bool {
-	hasProxy := spec.Labels[capture.Label] != "" || spec.Labels[mesh.ProxyLabel] == mesh.ProxyLabelValue
-	if !hasProxy || slices.Contains(strings.Split(spec.Labels[capture.DirectLabel], "."), strconv.Itoa(int(port))) {
-		return false
-	}
-	mode := policy.Strict
-	if r := n.policies.get(spec.UID); r != nil {
-		if set := r.Table.Status().Set; set != nil {
-			mode, _ = set.Peer.At(port)
-		}
-	}
-	return mode != policy.Disable
-}
-
-func (m *machine) workloads() (all []workload) {
-	for _, r := range m.current().all {
-		if member := m.memberOf(r); member != nil {
-			all = append(all, workload{IdentityManager: member.IdentityManager, probes: strings.Join(r.spec.Probes, ",")})
-		}
-	}
-	return all
 }

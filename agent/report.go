@@ -29,16 +29,14 @@ const (
 )
 
 // report answers a server's query about a workload, for `chancery why`. It returns an encoded
-// adminv1.AgentReport, or nil. The report holds no key and no token. a may be nil.
+// adminv1.AgentReport, or nil. The report holds no key and no token.
 func (a *assembly) report(podUID string) []byte {
-	if a == nil {
-		return nil
-	}
 	out := &adminv1.AgentReport{Time: timestamppb.Now()}
 	if _, isNode := a.mode.(*node); !isNode {
 		podUID = ""
 	}
 	a.mode.describe(podUID, out)
+	a.extensions.describe(podUID, out)
 	out.Refusals = a.refusals.list(podUID)
 	all := a.table.Consumers(podUID)
 	streams := a.server.Streams()
@@ -133,67 +131,14 @@ func (k *IdentityManager) describe(name string) *adminv1.AgentIdentity {
 	return out
 }
 
-func (r *Rules) describe() *adminv1.AgentPolicies {
-	asked, _ := r.Table.Subscriptions()
-	s := r.Table.Status()
-	w := asked[0]
-	out := &adminv1.AgentPolicies{
-		Known: s.Set != nil, Confirmed: s.FromCurrentServer, Proxies: w.GetConsumers(), Acknowledged: w.GetAcknowledged(),
-	}
-	if s.Set != nil {
-		out.Generation = s.Set.Generation
-	}
-	for _, x := range w.GetRejections() {
-		out.Rejections = append(out.Rejections, &adminv1.ProxyRejection{
-			Resource: x.GetResource(), Message: x.GetWhy(), By: x.GetConsumer(),
-		})
-	}
-	return out
-}
 
-func (s *sidecar) describe(_ string, out *adminv1.AgentReport) {
-	out.Identities = append(out.Identities, s.manager.describe(""))
-	if r := s.policies.rules; r != nil {
-		out.Policies = r.describe()
-	}
-}
 
-func (n *node) describe(podUID string, out *adminv1.AgentReport) {
-	out.ListError = n.listError()
-	n.mu.Lock()
-	p := n.pods[podUID]
-	n.mu.Unlock()
-	if p == nil {
-		return
-	}
-	out.Identities = append(out.Identities, p.describe(""))
-	p.registered.mu.Lock()
-	for _, x := range p.registered.all {
-		if x.registeredSVID != nil {
-			out.Registered = append(out.Registered, x.describe(x.Path))
-		}
-	}
-	p.registered.mu.Unlock()
-	if r := n.policies.get(podUID); r != nil {
-		out.Policies = r.describe()
-	}
-}
 
-func (m *machine) describe(_ string, out *adminv1.AgentReport) {
-	out.ListError = m.listError()
-	out.Policies = m.policies.describe()
-	all := m.members()
-	for _, r := range all[:min(len(all), maxReportedIdentities)] {
-		out.Identities = append(out.Identities, r.describe(r.name))
-	}
-	out.Omitted = uint32(len(all) - len(out.Identities))
-}
 
-func (p *pool) listError() string {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.listErr == nil {
-		return ""
-	}
-	return text.Shorten(p.listErr.Error(), maxReportedText)
+
+
+// misannotated reports whether the last request was refused because of the pod's own annotation. That is a mistake of
+// the pod's team, and no failure of the agent.
+func (k *IdentityManager) misannotated() bool {
+	return k.requester.registration == "" && k.refusalReason() == "CHOICE_INVALID"
 }

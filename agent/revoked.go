@@ -1,13 +1,11 @@
 package agent
 
 import (
-	"context"
 	"crypto/x509"
 	"errors"
 	"time"
 
 	"github.com/chancery-project/chancery/sds"
-	"github.com/chancery-project/chancery/sds/socket"
 	"github.com/chancery-project/chancery/sync/client"
 )
 
@@ -48,8 +46,8 @@ func (k *IdentityManager) revoked() bool {
 	return (refused != nil && id.Leaf().Equal(refused.leaf)) || id.Bundle.FileCRLs().Check(id.Leaf()) != nil
 }
 
-// unlessRevoked returns a source whose views are empty while a proxy's identity is revoked. A node agent keeps
-// receiving the mesh for its other pods, so the server cannot withhold it from this one.
+// unlessRevoked returns a source whose views are empty while a caller's identity is revoked. A node agent keeps
+// receiving updates for its other pods, so the server cannot withhold them from this one.
 func unlessRevoked(revoked func() bool, source sds.Source) sds.Source {
 	return func() (*sds.View, <-chan struct{}) {
 		view, changed := source()
@@ -57,37 +55,5 @@ func unlessRevoked(revoked func() bool, source sds.Source) sds.Source {
 			return new(sds.View), changed
 		}
 		return view, changed
-	}
-}
-
-func (s *sidecar) revocationOf(context.Context, socket.Peer) func() bool { return s.manager.revoked }
-
-func (n *node) revocationOf(_ context.Context, peer socket.Peer) func() bool {
-	k := n.managerOf(peer)
-	return func() bool { return k == nil || k.revoked() }
-}
-
-// managerOf returns the manager of the SVID of a peer's pod, or nil if the pod is unknown.
-func (n *node) managerOf(peer socket.Peer) *IdentityManager {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	if p := n.pods[peer.PodUID]; p != nil {
-		return p.IdentityManager
-	}
-	return nil
-}
-
-// revocationOf returns a function that reports whether the process's default identity is revoked or gone. It follows
-// the list of registrations, because an update of a registration replaces its manager.
-func (m *machine) revocationOf(ctx context.Context, peer socket.Peer) func() bool {
-	c, list, err := m.callerOf(ctx, peer)
-	if err != nil {
-		return func() bool { return true }
-	}
-	go c.follow(ctx, list)
-	return func() bool {
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		return len(c.matched) == 0 || c.matched[0].revoked()
 	}
 }

@@ -11,10 +11,11 @@ import (
 	"github.com/chancery-project/chancery/internal/sys"
 )
 
-func (s *Settings) parseAliases() error {
-	for i, name := range s.SocketAliases {
+// checkAliases validates the further file names of a socket.
+func checkAliases(aliases []string, socket string) error {
+	for i, name := range aliases {
 		isFileName := filepath.IsLocal(name) && name != "." && !strings.ContainsAny(name, "/\x00")
-		if !isFileName || name == filepath.Base(s.Socket) {
+		if !isFileName || name == filepath.Base(socket) {
 			return fmt.Errorf("socketAliases[%d]: %.80q must be a plain file name, and not the socket's own", i, name)
 		}
 	}

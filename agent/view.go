@@ -242,11 +242,3 @@ func namesOf(streams []sds.StreamStatus, own *trust.Bundle) (unknown, former []s
 	return unknown[:min(len(unknown), maxNames)], former[:min(len(former), maxNames)]
 }
 
-// Names returns the requested trust domains that are unknown, and the requested names in former trust domains.
-func (k *IdentityManager) Names() (unknown, former []string) {
-	id, _ := k.Current()
-	if id == nil || k.config.agent == nil {
-		return nil, nil
-	}
-	return namesOf(k.config.agent.server.Streams(), id.Bundle)
-}

@@ -15,11 +15,8 @@ import (
 )
 
 // deliveries compares what the workloads were delivered with the agent's SVIDs. The second result lists the workloads
-// that lack their SVID, for the agent's metrics and the servers' findings. It returns nil if the agent has no socket.
+// that lack their SVID, for the agent's metrics and the servers' findings.
 func (a *assembly) deliveries() (*chanceryv1.WorkloadsState, []*chanceryv1.ReportedProgram) {
-	if a == nil {
-		return nil, nil
-	}
 	lacking := a.server.Undelivered()
 	workloads, unobserved := a.table.Workloads()
 	managers := map[string][]*IdentityManager{}

@@ -1,5 +1,5 @@
 // Package csi is a CSI driver for inline volumes that contain the agent's socket, the pod's SVID as files, or what an
-// injected proxy needs. Pods under the restricted Pod Security Standard may use such volumes, but not hostPath.
+// extension supplies. Pods under the restricted Pod Security Standard may use such volumes, but not hostPath.
 //
 // It mounts the socket's directory rather than the socket, so pods see the new socket of a restarted agent. The mount
 // is read-only, so no pod can replace the socket.
@@ -47,6 +47,8 @@ type Config struct {
 	Write  func(context.Context, Volume) error
 	Socket string
 	Memory *Memory
+
+	Extensions []Extension
 }
 
 type driver struct {
@@ -54,13 +56,13 @@ type driver struct {
 	spec.UnimplementedNodeServer
 	registration.UnimplementedRegistrationServer
 	Config
+	kinds map[string]VolumeKind // those of the extensions, by the attribute `files`
 	stop      context.CancelCauseFunc
 	stopping  <-chan struct{}
 	published sync.Map // the time.Time at which each volume was complete, by target path
 
 	mu       sync.Mutex         // serializes mounts, and guards what follows
 	writers  map[string]*writer // by target path
-	programs map[string]bool    // the paths of this program's copy
 }
 
 // maxRequest has room for the attributes of any volume, which a pod's author chooses.
@@ -78,7 +80,7 @@ func Serve(ctx context.Context, c Config) error {
 	serving, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
 	d := &driver{
-		Config: c, stop: stop, stopping: serving.Done(), writers: map[string]*writer{}, programs: map[string]bool{},
+		Config: c, kinds: kindsOf(c.Extensions), stop: stop, stopping: serving.Done(), writers: map[string]*writer{},
 	}
 	defer d.stopWriters()
 	if err := d.resume(); err != nil {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io/fs"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"strings"
@@ -46,18 +47,17 @@ func (d *driver) publish(ctx context.Context, target string, r *spec.NodePublish
 		return err
 	}
 	format, hasFiles := r.GetVolumeContext()[volumes.Files]
+	kind, ofExtension := d.kinds[format]
 	// The container runtime makes the mount read-only. A remount here would not propagate to the host.
-	if !r.GetReadonly() && format != volumes.ProxyState {
+	if !r.GetReadonly() && !kind.Writable {
 		return status.Error(codes.InvalidArgument, "the volume must set csi.readOnly: true")
 	}
 	publish := d.publishSocket
 	switch {
 	case hasFiles && d.podOf(target) == "":
 		return status.Errorf(codes.InvalidArgument, "unexpected target path %q", target)
-	case format == volumes.ProxyProgram:
-		publish = d.publishProgram
-	case format == volumes.ProxyState:
-		publish = d.publishProxyState
+	case ofExtension:
+		publish = func(target string) error { return kind.Publish(d.targetAt(target)) }
 	case hasFiles:
 		c := Content{Format: format, NoCRLs: r.GetVolumeContext()[volumes.CRL] == volumes.NoCRL}
 		group := r.GetVolumeCapability().GetMount().GetVolumeMountGroup()
@@ -72,14 +72,14 @@ func (d *driver) publish(ctx context.Context, target string, r *spec.NodePublish
 }
 
 func (d *driver) publishSocket(target string) error {
-	d.shareWithPods(filepath.Clean(d.SocketDir) + relabelSuffix)
+	shareWithPods(filepath.Clean(d.SocketDir)+relabelSuffix, d.Logger)
 	return bind(d.SocketDir, target)
 }
 
 // shareWithPods sets the SELinux labels that let confined pods use a directory. It only logs a failure.
-func (d *driver) shareWithPods(dir string) {
+func shareWithPods(dir string, logger *slog.Logger) {
 	if err := relabel(dir); err != nil {
-		d.Logger.Warn("cannot label a volume for SELinux; confined pods may be denied", "reason", err.Error())
+		logger.Warn("cannot label a volume for SELinux; confined pods may be denied", "reason", err.Error())
 	}
 }
 
@@ -88,12 +88,6 @@ func mountTmpfs(source, target, options string) error {
 		return err
 	}
 	return sys.At(target+"/.", func(path string) error { return sys.MountTmpfs(source, path, options) })
-}
-
-// isMounted reports whether a volume of an injected proxy is in place. Neither kind is ever empty.
-func isMounted(target string) bool {
-	entries, _ := os.ReadDir(target)
-	return len(entries) > 0
 }
 
 // bind mounts source on target, unless it is mounted there already.

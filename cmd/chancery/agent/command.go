@@ -22,7 +22,7 @@ type options struct {
 }
 
 // Command returns `chancery agent`.
-func Command() *cobra.Command {
+func Command(extensions []agent.Extension) *cobra.Command {
 	var o options
 	var logs cli.LogFlags
 	cmd := &cobra.Command{
@@ -37,7 +37,7 @@ func Command() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			settings, err := o.settings(cmd.Flags().Changed)
+			settings, err := o.settings(cmd.Flags().Changed, extensions)
 			if err != nil {
 				return err
 			}
@@ -62,7 +62,7 @@ func Command() *cobra.Command {
 }
 
 // settings loads the config file, or describes a machine's agent by the flags.
-func (o *options) settings(given func(flag string) bool) (*agent.Settings, error) {
+func (o *options) settings(given func(flag string) bool, extensions []agent.Extension) (*agent.Settings, error) {
 	switch {
 	case given("join") && given("join-file"):
 		return nil, errors.New("--join and --join-file are both set; use one")
@@ -70,11 +70,11 @@ func (o *options) settings(given func(flag string) bool) (*agent.Settings, error
 		return nil, errors.New("--state-dir, --socket and --metrics cannot be combined with -c; set " +
 			"machine.stateDir, socket and metrics in the file")
 	case given("config") || !slices.ContainsFunc([]string{"join", "join-file", "state-dir"}, given):
-		return agent.Load(o.file)
+		return agent.Load(o.file, extensions)
 	}
 	return agent.FromConfig(agent.Config{
 		Machine: &agent.MachineConfig{StateDir: o.stateDir}, Socket: o.socket, Metrics: o.metrics,
-	})
+	}, extensions)
 }
 
 func (o *options) joinToken() (string, error) {

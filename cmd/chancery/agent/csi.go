@@ -17,8 +17,8 @@ import (
 )
 
 // CSICommand returns `chancery csi`.
-func CSICommand() *cobra.Command {
-	c := csi.Config{Write: svid.WriteVolume}
+func CSICommand(extensions []csi.Extension) *cobra.Command {
+	c := csi.Config{Write: svid.WriteVolume, Extensions: extensions}
 	var logs cli.LogFlags
 	var captureSocket, nodeIPs string
 	var asSPIFFE bool

@@ -76,7 +76,7 @@ func (s issuerSigner) signingRoot(doc *document.Document, id string) (*document.
 		return nil, fmt.Errorf("cannot sign an issuer for a downstream CA while trust domain %s migrates to %s",
 			r.Migration.From, r.Migration.To)
 	case id != "" && r != nil && r.ToRoot == id:
-		root = doc.Of(s.domain).Get(document.KindRoot, id)
+		root = doc.Of(s.domain).Authorities.Get(document.KindRoot, id)
 	}
 	otherRoot := root != nil && id != "" && root.ID != id
 	if root == nil || root.Tainted != nil || otherRoot {
@@ -101,7 +101,7 @@ func (s issuerSigner) SignIssuer(
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ca.ErrNotReady, err)
 	}
-	signer, err := s.authority.ClusterSigner(ctx, doc, root)
+	signer, err := s.authority.Downstream.ClusterSigner(ctx, doc, root)
 	if err != nil { // such as an outage of the key store, which another replica may still reach
 		return nil, fmt.Errorf("%w: %w", ca.ErrNotReady, err)
 	}

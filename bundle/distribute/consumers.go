@@ -57,14 +57,14 @@ func (d *Distributor) acknowledge(ctx context.Context, doc *document.Document) e
 	d.auditSkipped(state)
 	d.ledger.SetSkips(state.Rotation.Skips())
 	d.ledger.SetRemoved(removedIssuers(state))
-	return d.ledger.Acknowledge(ctx, doc.Version, since, state.Goal())
+	return d.ledger.Acknowledge(ctx, doc.Version, since, state.Succession().Goal())
 }
 
 // removedIssuers returns the issuers that finished root rotations have removed.
 func removedIssuers(state *document.DomainState) (ids []string) {
 	for _, p := range state.Past {
 		if p.Kind == document.KindRoot && p.Phase == document.PhaseRetire &&
-			state.Get(document.KindIssuer, p.FromIssuer) == nil {
+			state.Authorities.Get(document.KindIssuer, p.FromIssuer) == nil {
 			ids = append(ids, p.FromIssuer)
 		}
 	}
@@ -105,7 +105,7 @@ func (d *Distributor) hurriedPortion() *document.Portion {
 // reissueLimit returns the most SVIDs per second that agents are asked to replace.
 func (d *Distributor) reissueLimit() float64 {
 	limit := math.Inf(1)
-	if i, err := d.config.Authority.Issuer(); err == nil && !i.SignsInProcess() {
+	if i, err := d.config.Authority.Signing.Issuer(); err == nil && !i.SignsInProcess() {
 		limit = safeReissueRate
 	}
 	return min(cmp.Or(float64(d.config.ReissueRate), limit), d.signRate())

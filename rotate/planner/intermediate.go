@@ -64,7 +64,7 @@ func (pl *Planner) rootsOfNewCluster(doc *document.Document) ([]*document.Author
 	if r == nil || r.ToRoot == active.ID {
 		return []*document.Authority{active}, nil
 	}
-	next := state.Get(document.KindRoot, r.ToRoot)
+	next := state.Authorities.Get(document.KindRoot, r.ToRoot)
 	if r.Reason == document.ReasonCompromised {
 		return []*document.Authority{next}, nil
 	}
@@ -75,7 +75,7 @@ func (pl *Planner) rootsOfNewCluster(doc *document.Document) ([]*document.Author
 // parent's refusal.
 func (pl *Planner) probeIntermediate(ctx context.Context, root *x509.Certificate, td trust.Domain) error {
 	parent := pl.config.Parent
-	if parent == nil || parent.IsChancery() || pl.config.Authority.FilesPath(root) != nil {
+	if parent == nil || parent.IsChancery() || pl.config.Authority.Files.Path(root) != nil {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, probeTime)
@@ -93,7 +93,7 @@ func (pl *Planner) checkIntermediate(doc *document.Document, root *x509.Certific
 	if pl.config.Follows {
 		return errUnderChancery
 	}
-	if path := pl.config.Authority.FilesPath(root); path != nil {
+	if path := pl.config.Authority.Files.Path(root); path != nil {
 		return withRemedy(checkIsIntermediate(path, td), ", and put it into the issuer's files")
 	}
 	answer := pl.lastAnswer(root, td)
@@ -101,11 +101,11 @@ func (pl *Planner) checkIntermediate(doc *document.Document, root *x509.Certific
 		return errUnderChancery
 	}
 	state := doc.Of(pl.config.Domain)
-	issuer := state.IssuerUnder(pki.ID(root))
+	issuer := state.Succession().IssuerUnder(pki.ID(root))
 	var path []*x509.Certificate // from that issuer to the root
 	if issuer != nil {
 		var err error
-		if path, err = state.PathToRoot(issuer); err != nil {
+		if path, err = state.Authorities.PathToRoot(issuer); err != nil {
 			return err
 		}
 		if doc.CheckIntermediate(pl.config.Domain, issuer) == nil {

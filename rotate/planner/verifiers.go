@@ -53,8 +53,8 @@ func (pl *Planner) plannedNeeds(doc *document.Document, q Request) (from, to ver
 	}
 	root, err := pl.knownRoot(q)
 	kt := cmp.Or(pl.config.KeyType, ca.P256)
-	svids := pl.config.Authority.NextSVIDKeyType(root)
-	issuers := verifiers.Keys(verifiers.Issuer, string(pl.config.Authority.NextIssuerType(kt, svids)))
+	svids := pl.config.Authority.Generator.NextSVIDKeyType(root)
+	issuers := verifiers.Keys(verifiers.Issuer, string(pl.config.Authority.Generator.NextIssuerType(kt, svids)))
 	if svids.PostQuantum() {
 		to = verifiers.Keys(verifiers.Leaf, string(svids))
 	}
@@ -80,7 +80,7 @@ func (pl *Planner) withNextIssuer(doc *document.Document, present verifiers.Feat
 		return present
 	}
 	kt, _ := ca.TypeOf(cert.PublicKey)
-	next := pl.config.Authority.NextIssuerType(kt, ca.KeyType(root.SVIDKeyType))
+	next := pl.config.Authority.Generator.NextIssuerType(kt, ca.KeyType(root.SVIDKeyType))
 	return phases.ChainNeeds(root, nil) | verifiers.Keys(verifiers.Issuer, string(next))
 }
 
@@ -136,7 +136,7 @@ func (pl *Planner) rejections(doc *document.Document, needs verifiers.Features) 
 // a consumer is known to reject what it adds to the chain in use. Outside a rotation there is no gate to override, so
 // unknown programs do not hold the issuer back.
 func (pl *Planner) VetIssuer(doc *document.Document, next *document.Authority) error {
-	if root := doc.Of(pl.config.Domain).Get(document.KindRoot, next.RootID()); root != nil {
+	if root := doc.Of(pl.config.Domain).Authorities.Get(document.KindRoot, next.RootID()); root != nil {
 		path, _ := next.Path()
 		cert, err := root.X509()
 		if err == nil && len(path) > 0 {
@@ -155,7 +155,7 @@ func (pl *Planner) Rejected() map[string]error {
 	all := map[string]error{}
 	s := doc.Of(pl.config.Domain)
 	active, _ := doc.Active(pl.config.Domain, document.KindIssuer)
-	for _, issuer := range []*document.Authority{active, s.Second(), doc.Prepared(pl.config.Domain)} {
+	for _, issuer := range []*document.Authority{active, s.Succession().Second(), doc.Prepared(pl.config.Domain)} {
 		if err := pl.rejections(doc, phases.IssuerNeeds(s, issuer)); err != nil {
 			all[issuer.ID] = err
 		}
@@ -181,8 +181,8 @@ func (pl *Planner) keyTypeNotes(doc *document.Document, q Request) (notes []stri
 		classical = p.DefaultKeyType()
 	}
 	from := cmp.Or(ca.KeyType(active.SVIDKeyType), classical)
-	to := cmp.Or(pl.config.Authority.NextSVIDKeyType(root), classical)
-	if configured := pl.config.Authority.NextSVIDKeyType(nil); configured != "" && to != configured {
+	to := cmp.Or(pl.config.Authority.Generator.NextSVIDKeyType(root), classical)
+	if configured := pl.config.Authority.Generator.NextSVIDKeyType(nil); configured != "" && to != configured {
 		notes = append(notes, fmt.Sprintf(
 			"keys.svidType is %s, but the new root has a classical key, so its SVIDs get %s keys", configured, to))
 	}

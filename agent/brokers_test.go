@@ -9,13 +9,9 @@ import (
 func TestABrokerFindsAPodByItsCurrentName(t *testing.T) {
 	web := &pod{uid: "1"}
 	web.spec.Store(&podSpec{UID: "1", Namespace: "shop", Name: "cached"})
-	n := &node{pool: new(pool), pods: map[string]*pod{"1": web}}
-	n.settings = new(Settings)
-	n.settings.Node = &NodeConfig{StateDir: t.TempDir()}
-	n.policies = &nodePolicies{node: n, budget: newPolicyBudget()}
-	find := func(namespace, name string) *pod {
-		return (&nodeHost{node: n}).find(namespace, name, "")
-	}
+	n := &node{pool: new(pool)}
+	n.pods.add(web)
+	find := func(namespace, name string) *pod { return n.pods.find(namespace, name, "") }
 	if find("shop", "cached") != web || find("bank", "cached") != nil {
 		t.Error("the pod is not found in its namespace alone")
 	}

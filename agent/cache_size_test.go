@@ -22,7 +22,7 @@ func TestTheCacheHoldsAFullNodeOfMLDSASVIDs(t *testing.T) {
 	size := func(entries int) int { return len(pkitest.Must(c.encode(slices.Repeat([]cacheEntry{entry}, entries)))) }
 	each := size(1)
 	c.update = make([]byte, trust.MaxCRLBytes+2*trust.MaxSignedBundle)
-	if total := size(0) + maxNodePods*each; total > maxCache {
+	if total := size(0) + MaxNodePods*each; total > maxCache {
 		t.Errorf("the cache would have %d bytes, and only %d are read", total, maxCache)
 	}
 }

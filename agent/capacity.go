@@ -18,4 +18,3 @@ func declareLimits(reg prometheus.Registerer, table *consumers.Table, named *cli
 	limits.DeclareCapacity(reg, "agent_services", named.Usage)
 	limits.DeclareCapacity(reg, "agent_watched_files", server.FileUsage)
 }
-

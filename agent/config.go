@@ -1,5 +1,7 @@
 package agent
 
+import "github.com/chancery-project/chancery/internal/collect"
+
 // DefaultSocket is the default path of the agent's socket.
 const DefaultSocket = "/run/chancery/agent.sock"
 
@@ -14,7 +16,6 @@ const (
 )
 
 // Config is the file read by `chancery agent -c FILE`. Relative paths are resolved against the file's directory.
-// Extensions add keys to it; see ConfigType.
 type Config struct {
 	// Server is the server's gRPC address, as host:port. If the name resolves to several addresses, each is used as a
 	// server. Required, unless Servers is set. With Machine it overrides the addresses of the enrollment.
@@ -87,12 +88,19 @@ type Config struct {
 	// Naming lists the identities that may serve a service, for the SDS resource `service:NS/NAME`. An entry overrides
 	// the server's data for that service. Default: none; the identities come from the server.
 	Naming []NamingConfig `json:"naming,omitempty"`
+	// Extensions holds the keys of each extension. They count as keys of this struct.
+	Extensions []ExtensionConfig `json:"-" config:"parts"`
 	// Metrics is the HTTP address (host:port) of /metrics, /healthz and /readyz. It is not authenticated. On a loopback
 	// address, /readyz also reports why the agent is not ready, and Go profiles are served under /debug/pprof/.
 	// Default: 127.0.0.1:9444.
 	Metrics string `json:"metrics,omitempty"`
 	// AddrFile is a file to which the agent writes the line metrics=HOST:PORT once it is listening. Default: none.
 	AddrFile string `json:"addrFile,omitempty"`
+}
+
+// NewConfig returns an empty config that accepts the keys of these extensions.
+func NewConfig(extensions []Extension) *Config {
+	return &Config{Extensions: collect.Map(extensions, func(x Extension) ExtensionConfig { return x() })}
 }
 
 // CacheConfig configures the encrypted SVID cache.

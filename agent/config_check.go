@@ -16,8 +16,8 @@ import (
 // Check says whether an agent would start with data as its config file. It changes nothing. With textOnly, the config
 // is for another host, so this host's files and ports are not examined.
 func Check(data []byte, file string, textOnly bool, extensions []Extension) *config.Check {
-	s := newSettings(file, extensions)
-	if err := decodeConfig(data, extensions, s); err != nil {
+	s := &Settings{Config: *NewConfig(extensions), file: file}
+	if err := config.Decode(data, &s.Config); err != nil {
 		return &config.Check{Err: s.configError(err)}
 	}
 	c := new(config.Check)
@@ -31,7 +31,7 @@ func Check(data []byte, file string, textOnly bool, extensions []Extension) *con
 	}
 	// Only extensions read files in complete. Such a failure concerns the host, so the rest of the config is checked
 	// again without the file.
-	for _, x := range s.extensions {
+	for _, x := range s.Extensions {
 		if _, unread := errors.AsType[*fs.PathError](err); unread && x.SkipUnreadable(c) {
 			_, err = s.complete()
 		}

@@ -7,8 +7,6 @@ import (
 	"strings"
 	"testing"
 	"time"
-
-	"github.com/chancery-project/chancery/policy"
 )
 
 const minimal = `
@@ -24,7 +22,7 @@ func load(t *testing.T, text string) (*Settings, string, error) {
 	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	s, err := Load(file)
+	s, err := Load(file, nil)
 	return s, file, err
 }
 
@@ -43,16 +41,14 @@ func TestDocumentedDefaults(t *testing.T) {
 		{"trustDomain", s.id.Domain().String(), "cluster.local"},
 		{"cluster", s.Cluster, ""},
 		{"socket", s.Socket, "/run/chancery/agent.sock"},
-		{"allowUIDs, root", s.allowed(0), true},
-		{"allowUIDs, own", s.allowed(uint32(os.Getuid())), true},
-		{"allowUIDs, others", s.allowed(54321), false},
+		{"allowUIDs, root", allowedUsers(s.AllowUIDs).has(0), true},
+		{"allowUIDs, own", allowedUsers(s.AllowUIDs).has(uint32(os.Getuid())), true},
+		{"allowUIDs, others", allowedUsers(s.AllowUIDs).has(54321), false},
 		{"svidTTL", s.ttl, time.Duration(0)},
 		{"files", len(s.Files), 0},
 		{"naming", len(s.naming), 0},
 		{"metrics", s.Metrics, "127.0.0.1:9444"},
 		{"addrFile", s.AddrFile, ""},
-		{"labels", s.rules == nil, true},
-		{"denialsNamePolicies", s.DenialsNamePolicies, false},
 	} {
 		if !reflect.DeepEqual(c.got, c.want) {
 			t.Errorf("%s is %v; documented is %v", c.name, c.got, c.want)
@@ -72,9 +68,6 @@ naming:
 - {service: foo/api, identities: [spiffe://cluster.local/ns/foo/sa/api, spiffe://cluster.local/ns/foo/sa/api2]}
 metrics: 127.0.0.1:0
 addrFile: addr
-labels: {app: web}
-gateway: {name: gw, class: istio-waypoint, waypoint: true, services: [{kind: Service, name: web}, {group: networking.istio.io, kind: ServiceEntry, namespace: bar, name: api}]}
-denialsNamePolicies: true
 `)
 	if err != nil {
 		t.Fatal(err)
@@ -83,28 +76,11 @@ denialsNamePolicies: true
 	if want := []string{filepath.Join(dir, "certs"), "/etc/certs"}; !reflect.DeepEqual(s.Files, want) {
 		t.Errorf("files are %v, want the absolute %v", s.Files, want)
 	}
-	if s.Socket != filepath.Join(dir, "agent.sock") || s.AddrFile != filepath.Join(dir, "addr") || s.ttl != 10*time.Minute || !s.allowed(54321) {
+	if s.Socket != filepath.Join(dir, "agent.sock") || s.AddrFile != filepath.Join(dir, "addr") || s.ttl != 10*time.Minute || !allowedUsers(s.AllowUIDs).has(54321) {
 		t.Errorf("got %+v", s)
 	}
 	if got := s.Addresses(); !reflect.DeepEqual(got, []string{"127.0.0.1:8443"}) {
 		t.Errorf("servers are %v", got)
-	}
-	host, _ := os.Hostname()
-	if want := (&policy.Workload{Namespace: "foo", ServiceAccount: "web", Name: host, Labels: map[string]string{"app": "web"}, Gateway: &policy.Gateway{
-		Name: "gw", Class: "istio-waypoint", Waypoint: true, Services: []policy.TargetRef{
-			{Kind: "Service", Namespace: "foo", Name: "web"}, {Group: "networking.istio.io", Kind: "ServiceEntry", Namespace: "bar", Name: "api"}},
-	}}); !reflect.DeepEqual(s.rules, want) || !s.DenialsNamePolicies {
-		t.Errorf("the workload is %+v, want %+v", s.rules, want)
-	}
-	labels := filepath.Join(t.TempDir(), "labels")
-	if err := os.WriteFile(labels, []byte("app=\"api\"\n"), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	if s, _, err := load(t, minimal+"labelsFile: "+labels); err != nil || s.rules.Labels["app"] != "api" {
-		t.Errorf("with a file of labels it is %+v, %v", s, err)
-	}
-	if s, _, err := load(t, minimal+"labels: {}"); err != nil || s.rules == nil || len(s.rules.Labels) != 0 {
-		t.Errorf("without labels it is %+v, %v", s, err)
 	}
 	several, _, err := load(t, strings.Replace(minimal, "server: 127.0.0.1:8443", "servers: [a:8443, b.example.org:8443]", 1))
 	if err != nil {
@@ -147,14 +123,6 @@ func TestConfigErrors(t *testing.T) {
 		{"tokenFile", "naming: [{service: foo/api, identities: []}]\ntokenFile", "naming[0].identities is empty", "list the SPIFFE IDs"},
 		{"tokenFile", "naming: [{service: foo/api, identities: [web]}]\ntokenFile", "naming[0].identities[0]: ", "spiffe://"},
 		{"tokenFile", "naming: [{service: f/a, identities: [spiffe://a/b]}, {service: f/a, identities: [spiffe://a/b]}]\ntokenFile", "naming[1].service: ", "occurs twice"},
-		{"tokenFile", "gateway: {name: gw}\ntokenFile", "gateway requires labels", "labels: {}"},
-		{"tokenFile", "labels: {}\ngateway: {class: a}\ntokenFile", "gateway: name is missing", "Gateway object"},
-		{"tokenFile", "labels: {}\ngateway: {name: gw, waypoint: true, services: [{name: a}]}\ntokenFile", "gateway: services[0]", "kind: Service"},
-		{"tokenFile", "labels: {a: " + strings.Repeat("x", 64) + "}\ntokenFile", "labels: ", "at most 63"},
-		{"tokenFile", "labels: {}\nlabelsFile: labels\ntokenFile", "labels and labelsFile are both set", "set one"},
-		{"tokenFile", "labelsFile: labels\ntokenFile", "labelsFile: ", "labels"},
-		{"tokenFile", "bundle: here\nlabelsFile: here.policies\ntokenFile", "bundle with .policies, which is written, and labelsFile", "must be different paths"},
-		{"ns/foo/sa/web", "web\nlabels: {}", "labels: ", "/ns/NAMESPACE/sa/ACCOUNT"},
 		{"tokenFile", "allowUIDs: [-1]\ntokenFile", "allowUIDs[0] should be", "from 0"},
 		{"tokenFile", "allowUids: [1]\ntokenFile", `unknown field "allowUids"`, "allowUIDs"},
 	} {

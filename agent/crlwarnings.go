@@ -79,5 +79,3 @@ func carriesCRLs(name string) bool {
 	isTrustDomain := isID && !strings.Contains(domain, "/")
 	return name == sds.NameRoots || strings.HasPrefix(name, sds.PrefixService) || isTrustDomain
 }
-
-

@@ -17,7 +17,6 @@ import (
 // deliveryInterval is how often the agent checks its delivery, and repeats failed writes.
 const deliveryInterval = 3 * time.Second
 
-
 // ownFiles selects the files that the agent writes.
 func ownFiles(c *Config) durable.Prefixes {
 	all := durable.Prefixes{c.Consumers, c.Bundle, c.AddrFile}

@@ -2,9 +2,15 @@
 // the SPIFFE Workload API.
 //
 // In sidecar mode it serves one configured identity to the listed Unix users. In node mode it serves every pod of its
-// node: the server lists the pods, the kernel tells which pod a caller runs in, and a caller sees only that pod's key,
-// files and policies. In machine mode it serves an enrolled machine: the server lists registrations, and a caller gets
+// node: the server lists the pods, the kernel tells which pod a caller runs in, and a caller sees only that pod's key
+// and files. In machine mode it serves an enrolled machine: the server lists registrations, and a caller gets
 // the identities of those whose selectors it matches.
+//
+// # Extensions
+//
+// The agent takes a list of extensions, and is complete without any. Each [Extension] adds config keys. For each run it
+// gets a [Host], through which it learns of callers, pods and registrations, and returns its [Parts]: resources of the
+// Sync stream, services on the socket, components and checks.
 //
 // # Key types and lifetimes
 //
@@ -16,10 +22,8 @@
 // # Node mode
 //
 // Only a node agent reads the annotations chancery.dev/probe and chancery.dev/keys-in-memory. It dials a probed
-// listener from its own pod, and `chancery status` reports one that it cannot test. Behind a sidecar, it opens a mesh
-// connection with the pod's identity, and runs the probe inside it. It connects directly if the port's mode is DISABLE,
-// or if the label chancery.dev/direct-probes lists the port. Injection sets that label for probed ports in
-// chancery.dev/exclude-inbound-ports.
+// listener from its own pod, and `chancery status` reports one that it cannot test. If an extension has put a proxy in
+// front of the port, the agent opens a connection to it with the pod's identity, and runs the probe inside that.
 //
 // The cache is encrypted with AES-256-GCM, under a key on tmpfs, and revoked SVIDs are not served from it. /readyz
 // succeeds once the agent has a current pod list from a server, and at least one valid SVID. /healthz does not depend
@@ -27,8 +31,7 @@
 // cluster-autoscaler.kubernetes.io/enable-ds-eviction to "false" on it.
 //
 // Before Linux 6.5 there is no pidfd for a socket's peer, so the agent compares process start times. The agent follows
-// symbolic links within the directories of the setting files, so only admins may write to them. A waypoint gets only
-// the Services of its own namespace from a node agent, and needs a sidecar agent for others.
+// symbolic links within the directories of the setting files, so only admins may write to them.
 //
 // # Machine mode
 //
@@ -49,11 +52,11 @@
 //
 //   - tokenFile, written keys, the cache with its key: a reader can be that workload until expiry.
 //   - A machine's state directory: a reader can be that machine until it is evicted, and decrypt its cache. A writer
-//     can change its cached policies.
+//     can change the files that extensions keep there.
 //   - Config, serverRoots and its pin file: a writer can impersonate the server.
 //   - bundle, BUNDLE.keys, the pin file, files directories: a writer can change what is trusted.
-//   - BUNDLE.naming, BUNDLE.policies: these files are not signed, so a writer controls secure naming and policies until
-//     the server's next update. BUNDLE.federation, BUNDLE.jwt and BUNDLE.update are signed.
+//   - BUNDLE.naming: this file is not signed, so a writer controls secure naming until the server's next update.
+//     BUNDLE.federation, BUNDLE.jwt and BUNDLE.update are signed.
 //   - consumers: a writer can let a rotation advance early.
 //
 // If the agent loses its bundle file, as on tmpfs after a reboot, it starts again from serverRoots and the CA pin.
@@ -76,6 +79,5 @@
 //
 // # Other sockets
 //
-// With injection, pods ask for their capture rules on capture.sock, beside the workload socket. The agent passes each
-// request to the CSI driver's /run/chancery-capture/installer.sock. Brokers use /run/chancery-broker/broker.sock.
+// Brokers use /run/chancery-broker/broker.sock.
 package agent

@@ -15,19 +15,11 @@ import (
 // the socket and the metrics endpoint.
 type Embedded struct{ parts *assembly }
 
-// Embed opens an agent for a config with Identity. keys is a YAML mapping with the keys of the extensions. The
-// credentials replace the contents of ServerRoots and TokenFile. The caller must call Serve, and keep other processes
-// away from the agent's files.
-func Embed(
-	c Config, keys string, extensions []Extension, credentials Credentials, reg prometheus.Registerer,
-	logger *slog.Logger,
-) (*Embedded, error) {
-	s := newSettings("", extensions)
-	if err := decodeConfig([]byte(keys), extensions, s); err != nil {
-		return nil, err
-	}
-	s.Config = c
-	if _, err := s.complete(); err != nil {
+// Embed opens an agent for a config with Identity. The credentials replace the contents of ServerRoots and TokenFile.
+// The caller must call Serve, and keep other processes away from the agent's files.
+func Embed(c Config, credentials Credentials, reg prometheus.Registerer, logger *slog.Logger) (*Embedded, error) {
+	s, err := FromConfig(c)
+	if err != nil {
 		return nil, err
 	}
 	if s.id.IsZero() {

@@ -56,8 +56,8 @@ func bundleOf(generation uint64, all ...authority) *trust.Bundle {
 	return must(trust.NewBundle(domain, generation, roots))
 }
 
-// world is an IdentityManager with a fake CA, for use in a synctest bubble.
-type world struct {
+// managedSVID is an IdentityManager with a fake CA, for use in a synctest bubble.
+type managedSVID struct {
 	*IdentityManager
 	pinned bool
 
@@ -68,7 +68,7 @@ type world struct {
 	n      int64 // number of SVIDs issued
 }
 
-func (w *world) set(by authority, b *trust.Bundle, fail error) {
+func (w *managedSVID) set(by authority, b *trust.Bundle, fail error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.by = by
@@ -76,14 +76,14 @@ func (w *world) set(by authority, b *trust.Bundle, fail error) {
 	w.fail = fail
 }
 
-func (w *world) issued() int64 {
+func (w *managedSVID) issued() int64 {
 	synctest.Wait()
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.n
 }
 
-func (w *world) issue(_ context.Context, key crypto.Signer) (rotate.Issued, error) {
+func (w *managedSVID) issue(_ context.Context, key crypto.Signer) (rotate.Issued, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.fail != nil {
@@ -101,12 +101,12 @@ func (w *world) issue(_ context.Context, key crypto.Signer) (rotate.Issued, erro
 	return rotate.Issued{Chain: []*x509.Certificate{must(x509.ParseCertificate(der))}, Bundle: w.bundle}, nil
 }
 
-func (w *world) Pinned() bool { return w.pinned }
+func (w *managedSVID) Pinned() bool { return w.pinned }
 
-// startWorld runs an IdentityManager that has an SVID signed by the given authority, and generation 1 of its bundle.
-func startWorld(t *testing.T, by authority) *world {
+// startManaged runs an IdentityManager that has an SVID signed by the given authority, and generation 1 of its bundle.
+func startManaged(t *testing.T, by authority) *managedSVID {
 	t.Helper()
-	w := &world{by: by, bundle: bundleOf(1, by)}
+	w := &managedSVID{by: by, bundle: bundleOf(1, by)}
 	w.IdentityManager = &IdentityManager{logger: slog.New(slog.DiscardHandler), Rotator: rotate.NewRotator(rotate.RotatorConfig{ID: web, Logger: slog.New(slog.DiscardHandler), Issue: w.issue})}
 	w.IdentityManager.pinned = w
 	ctx, cancel := context.WithCancel(context.Background())
@@ -120,7 +120,7 @@ func startWorld(t *testing.T, by authority) *world {
 	return w
 }
 
-func (w *world) shows(t *testing.T, generation uint64, leaf, root authority) {
+func (w *managedSVID) shows(t *testing.T, generation uint64, leaf, root authority) {
 	t.Helper()
 	synctest.Wait()
 	id, _ := w.Current()
@@ -136,7 +136,7 @@ func TestD6AnAgentThatMissedTheReissue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		old := newAuthority("old")
 		next := newAuthority("next")
-		w := startWorld(t, old)
+		w := startManaged(t, old)
 		w.set(next, bundleOf(3, next), nil)
 		_, changed := w.Current()
 		if _, unfit := errors.AsType[*rotate.Unfit](w.Apply(bundleOf(3, next))); !unfit {
@@ -163,7 +163,7 @@ func TestD6RootsDoNotWaitForEver(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			old := newAuthority("old")
 			next := newAuthority("next")
-			w := startWorld(t, old)
+			w := startManaged(t, old)
 			w.pinned = pinned
 			w.set(next, nil, errors.New("this issuer is tainted: come with a token"))
 			for range 6 { // retry, as Sync does
@@ -198,7 +198,7 @@ func TestRootsDoNotWaitForARevokedIdentity(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			old := newAuthority("old")
 			next := newAuthority("next")
-			w := startWorld(t, old)
+			w := startManaged(t, old)
 			w.pinned = pinned
 			refusal := &client.Refused{Reason: refusalRevoked}
 			w.set(next, nil, refusal)
@@ -221,7 +221,7 @@ func TestD6ReissueOnceForEachSVID(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		old := newAuthority("old")
 		next := newAuthority("next")
-		w := startWorld(t, old)
+		w := startManaged(t, old)
 		w.Reissue([][]byte{next.root.SubjectKeyId}, time.Second, nil)
 		time.Sleep(time.Minute)
 		if n := w.issued(); n != 1 {
@@ -257,7 +257,7 @@ func TestD6ReissueDoesNotGoRound(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		old := newAuthority("old")
 		next := newAuthority("next")
-		w := startWorld(t, old)
+		w := startManaged(t, old)
 		issuers := [][]byte{old.root.SubjectKeyId}
 		for range 600 { // Sync repeats the request whenever the SVID changes
 			w.Reissue(issuers, 2*time.Second, nil)
@@ -286,7 +286,7 @@ func TestD1WhatIsReported(t *testing.T) {
 		defer table.Close()
 		own := newAuthority("own")
 		other := newAuthority("other")
-		w := startWorld(t, own)
+		w := startManaged(t, own)
 		w.config.Table = table
 		s, changed := w.Consumers()
 		id, _ := w.Current()
@@ -320,7 +320,7 @@ func TestD1WhatIsReported(t *testing.T) {
 func TestAnEarlyRenewalLogsTheIssuerAsStatusNamesIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		old := newAuthority("old")
-		w := startWorld(t, old)
+		w := startManaged(t, old)
 		var log bytes.Buffer
 		synctest.Wait()
 		w.logger = slog.New(slog.NewTextHandler(&log, nil))

@@ -12,6 +12,7 @@ import (
 	"github.com/chancery-project/chancery/internal/config"
 	"github.com/chancery-project/chancery/sds"
 	"github.com/chancery-project/chancery/sds/socket"
+	"github.com/chancery-project/chancery/sync/client"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -19,11 +20,10 @@ import (
 // works with an empty one.
 type Extension func() ExtensionConfig
 
-// ExtensionConfig is a pointer to a struct with json tags, into which the agent decodes its config file too. A struct
-// field with the name of one of Config's groups adds keys to that group.
+// ExtensionConfig is a pointer to a struct with json tags, whose keys the agent's config file may have.
 type ExtensionConfig interface {
-	// Uses tells the agent's own checks about the keys.
-	Uses() KeyUses
+	// Uses tells the agent's own checks about the extension's keys and files. Defaults are not set yet.
+	Uses(*Config) KeyUses
 	// Parse validates the keys, after the agent has set its defaults and parsed its mode.
 	Parse(*Settings) (Opener, error)
 	// SkipUnreadable is for Check, after Parse has failed to read a file. It reports the failure to c, as one of the
@@ -126,8 +126,8 @@ type Component = func(context.Context) error
 
 // Parts is what an extension adds to a running agent.
 type Parts struct {
-	Sync       []client.Extension // resources of the Sync stream
-	Services   []sds.Service      // served on the agent's socket
+	Sync       []client.Resource // resources of the Sync stream
+	Services   []sds.Service     // served on the agent's socket
 	Components []Component
 	Pages      map[string]func() string // plain-text pages of the metrics endpoint, by path
 	Checks     Checks

@@ -22,9 +22,6 @@ type Health struct {
 // Doctor runs the checks of `chancery doctor` inside an agent. It is never called concurrently.
 type Doctor func(context.Context, Health) []health.Finding
 
-
-
-
 // examine collects the agent's Health, and passes it to the Doctor.
 func (d *daemon) examine(ctx context.Context) ([]health.Finding, error) {
 	h := Health{
@@ -41,4 +38,3 @@ func (d *daemon) examine(ctx context.Context) ([]health.Finding, error) {
 	}
 	return d.settings.doctor(ctx, h), nil
 }
-

@@ -15,7 +15,7 @@ func FuzzConfig(f *testing.F) {
 	f.Add("server: [\n")
 	f.Add("a: &a [*a]\n")
 	f.Fuzz(func(t *testing.T, text string) {
-		s, err := parseConfig([]byte(text), "/etc/agent.yaml")
+		s, err := parseConfig([]byte(text), "/etc/agent.yaml", nil)
 		if err != nil {
 			if !strings.HasPrefix(err.Error(), "config /etc/agent.yaml: ") || strings.Contains(err.Error(), "\n") {
 				t.Errorf("%q: %q", text, err)

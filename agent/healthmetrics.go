@@ -18,7 +18,7 @@ var (
 
 // healthCollector exports the agent's readiness and clock, and how close its SVIDs are to expiry.
 type healthCollector struct {
-	ready func() error
+	ready    func() error
 	managers func() []*IdentityManager
 }
 
@@ -47,4 +47,3 @@ func (c healthCollector) Collect(ch chan<- prometheus.Metric) {
 		ch <- prometheus.MustNewConstMetric(ratioDesc, prometheus.GaugeValue, ratio, name)
 	}
 }
-

@@ -26,7 +26,7 @@ import (
 )
 
 func TestMachineConfig(t *testing.T) {
-	s := must(parseConfig([]byte("machine: {stateDir: state}"), "/etc/x/agent.yaml"))
+	s := must(parseConfig([]byte("machine: {stateDir: state}"), "/etc/x/agent.yaml", nil))
 	for _, path := range []string{s.Consumers, s.Cache.File, s.Cache.KeyFile} {
 		if filepath.Dir(path) != "/etc/x/state" {
 			t.Errorf("%s is outside the state directory", path)
@@ -34,10 +34,10 @@ func TestMachineConfig(t *testing.T) {
 	}
 	for _, key := range []string{
 		"node: {}", "identity: spiffe://a/b", "allowUIDs: [1]", "serverRoots: r", "tokenFile: t", "trustDomain: a",
-		"cluster: c", "bundle: b", "files: [d]", "labels: {}", "labelsFile: l", "gateway: {name: g}",
+		"cluster: c", "bundle: b", "files: [d]",
 	} {
 		name, _, _ := strings.Cut(key, ":")
-		_, err := parseConfig([]byte("machine: {}\n"+key), "agent.yaml")
+		_, err := parseConfig([]byte("machine: {}\n"+key), "agent.yaml", nil)
 		if err == nil || !strings.Contains(err.Error(), name+" cannot be combined with machine") {
 			t.Errorf("%s: %v", key, err)
 		}
@@ -60,7 +60,8 @@ func offlineMachine(t *testing.T) (*machine, func(version uint64, selectors ...s
 	reg := prometheus.NewRegistry()
 	table := must(consumers.Open(consumers.Config{File: s.Consumers, Logger: logger}))
 	config := IdentityConfig{Logger: logger, Table: table, Observe: func(error) {}}
-	m := must(newMachine(s, config, reg))
+	m := newMachine(s)
+	must(0, m.open(modeConfig{settings: s, identities: config, metrics: reg, status: fixedNotices(nil)}))
 	m.client = client.New(client.Config{Domain: domainOf("own.test"), Token: func(context.Context) (string, error) {
 		return "", errors.New("offline")
 	}})
@@ -108,8 +109,8 @@ func TestMachineListsAndRefusals(t *testing.T) {
 			t.Errorf("%s: got %s, want %s", c.name, got, c.want)
 		}
 	}
-	if _, err := m.rulesOf(socket.Peer{UID: 7}); err == nil || !strings.Contains(err.Error(), "was evicted") {
-		t.Errorf("policies after the eviction: %v", err)
+	if _, _, err := m.DefaultIdentity(socket.Peer{UID: 7}); err == nil || !strings.Contains(err.Error(), "was evicted") {
+		t.Errorf("the default identity after the eviction: %v", err)
 	}
 }
 
@@ -184,4 +185,70 @@ func TestMachineRefusesBinaryExecutedAfterConnecting(t *testing.T) {
 func connectThenExec(path string) {
 	must(must(net.Dial("unix", path)).Read(make([]byte, 1)))
 	panic(syscall.Exec(must(exec.LookPath("sleep")), []string{"sleep", "300"}, nil))
+}
+
+func TestRevocationFollowsAnUpdatedRegistration(t *testing.T) {
+	m, list := offlineMachine(t)
+	list(1, "uid:7")
+	revoked := m.revocationOf(t.Context(), socket.Peer{UID: 7, GID: 9})
+	await := func(want bool) {
+		for changed := m.viewChanged.Next(); revoked() != want; changed = m.viewChanged.Next() {
+			<-changed
+		}
+	}
+	revoke := func() {
+		t.Helper()
+		if m.memberOf(m.current().all[0]).observeRevocation(&client.Refused{Reason: refusalRevoked}); !revoked() {
+			t.Error("the revocation of the current registration's identity is ignored")
+		}
+	}
+	await(false)
+	revoke()
+	list(2, "gid:9")
+	await(false)
+	revoke()
+}
+
+// pinning is an extension's Observer that pins the identity of process 1.
+type pinning struct {
+	Observer
+	lists int
+}
+
+func (p *pinning) Listed() { p.lists++ }
+
+func (*pinning) PinnedIdentity(peer socket.Peer) (string, bool) { return "/a", peer.PID == 1 }
+
+func TestAProcessKeepsTheDefaultIdentityThatAnExtensionPins(t *testing.T) {
+	m, _ := offlineMachine(t)
+	observer := new(pinning)
+	m.extensions = extensionParts{{Observer: observer}}
+	list := func(names ...string) {
+		l := new(chanceryv1.MachineRegistrations)
+		for _, name := range names {
+			l.Registrations = append(l.Registrations, &chanceryv1.Registration{
+				Id: name, SpiffeId: "spiffe://own.test/" + name, Selectors: []string{"uid:7"},
+			})
+		}
+		m.SetRegistrations(t.Context(), l)
+	}
+	expect := func(pid int32, want string) {
+		t.Helper()
+		var got []*registration
+		if c, _, err := m.callerOf(t.Context(), socket.Peer{UID: 7, PID: pid}); err == nil {
+			got = c.matched
+		}
+		if fmt.Sprint(got) != want {
+			t.Errorf("process %d has %s, want %s", pid, got, want)
+		}
+	}
+	list("b", "a")
+	expect(1, "[registration a registration b]")
+	expect(2, "[registration b registration a]")
+	list("b")
+	expect(1, "[]")
+	expect(2, "[registration b]")
+	if observer.lists != 2 || m.Registered("/a") || !m.Registered("/b") {
+		t.Errorf("the extension was told of %d lists, and sees %v", observer.lists, m.current().all)
+	}
 }

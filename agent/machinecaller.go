@@ -255,7 +255,6 @@ func mergeViews(parts []*sds.View, hintOf func(i int) string) *sds.View {
 	return &view
 }
 
-
 // revocationOf returns a function that reports whether the process's default identity is revoked or gone. It follows
 // the list of registrations, because an update of a registration replaces its manager.
 func (m *machine) revocationOf(ctx context.Context, peer socket.Peer) func() bool {

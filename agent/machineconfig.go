@@ -21,8 +21,10 @@ type MachineConfig struct {
 	// engine; root must serve the others. Default: /run/docker.sock, /run/podman/podman.sock, and both under
 	// /run/user/{uid}.
 	ContainerSockets []string `json:"containerSockets,omitempty"`
+	// MeshCluster is the entry of the server's mesh.clusters whose services and pods the machine's proxies call. It is
+	// needed only if there are several. Default: the only one, or else none.
+	MeshCluster string `json:"meshCluster,omitempty"`
 }
-
 
 // checkMachine rejects the keys that have no meaning in machine mode. It runs before defaults are set.
 func checkMachine(c *Config, uses KeyUses) error {

@@ -1,6 +1,6 @@
 //go:build !noclientset
 
-package agent
+package agent_test
 
 import (
 	"context"
@@ -24,19 +24,19 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/chancery-project/chancery/test/nodetest"
 	"github.com/chancery-project/chancery/test/process"
 )
 
 // checkBroker checks the Broker API with real pods. The function that it returns checks a later root rotation.
 func (s *nodeSite) checkBroker(agent, web, remote *corev1.Pod) (checkEvidence func()) {
-	s.Log("a broker gets the SVIDs of its node's pods")
-	proxy := s.pod("proxy", "proxy", "a")
-	held := s.pod("held", "held", "a")
-	brief := s.pod("brief", "held", "a")
-	own := s.svid(proxy)
-	conn := must(grpc.NewClient("unix://"+s.dir+"/b/broker.sock", grpc.WithTransportCredentials(credentials.NewTLS(
+	proxy := s.Pod("proxy", "proxy", "a")
+	held := s.Pod("held", "held", "a")
+	brief := s.Pod("brief", "held", "a")
+	own := s.SVID(proxy)
+	conn := must(grpc.NewClient("unix://"+s.Dir+"/b/broker.sock", grpc.WithTransportCredentials(credentials.NewTLS(
 		tlsconfig.MTLSClientConfig(own, must(workloadapi.FetchX509Bundles(s.Context(), s.as(proxy))),
-			tlsconfig.AuthorizeID(spiffeid.RequireFromString(idOfPod(agent).String())))))))
+			tlsconfig.AuthorizeID(spiffeid.RequireFromString(nodetest.IDOf(agent).String())))))))
 	defer conn.Close()
 	api := brokerpb.NewAPIClient(conn)
 	ctx, cancel := context.WithTimeout(s.Context(), 5*time.Minute)
@@ -64,8 +64,8 @@ func (s *nodeSite) checkBroker(agent, web, remote *corev1.Pod) (checkEvidence fu
 		s.Fatal(err)
 	}
 	defer func() { cancel(); child.Wait() }()
-	s.processes.Store(child.Process.Pid, string(web.UID))
-	direct := s.svid(web)
+	s.Processes.Store(child.Process.Pid, string(web.UID))
+	direct := s.SVID(web)
 	for name, ref := range map[string]*brokerpb.WorkloadReference{
 		"name": pod(web, nil), "UID": pod(nil, web), "both": pod(web, web),
 		"PID": reference(&brokerpb.WorkloadPIDReference{Pid: int32(child.Process.Pid)}),
@@ -93,14 +93,14 @@ func (s *nodeSite) checkBroker(agent, web, remote *corev1.Pod) (checkEvidence fu
 			return err
 		})
 	}
-	if err := s.api.Client.CoreV1().Pods("default").Delete(ctx, brief.Name, *metav1.NewDeleteOptions(0)); err != nil {
+	if err := s.API.Client.CoreV1().Pods("default").Delete(ctx, brief.Name, *metav1.NewDeleteOptions(0)); err != nil {
 		s.Fatal(err)
 	}
 	refused("a deleted pod", deleted, codes.NotFound)
 	refused("a pod of another node", elsewhere, codes.NotFound)
 	return func() {
 		process.Eventually(s, process.Timeout, "the gate names what a disconnected broker holds", func() error {
-			if out := s.admin("rotate", "status"); !strings.Contains(out, "pod default/held, broker pid") {
+			if out := s.Admin("rotate", "status"); !strings.Contains(out, "pod default/held, broker pid") {
 				return errors.New(out)
 			}
 			return nil

@@ -1,6 +1,6 @@
 //go:build !noclientset
 
-package agent
+package agent_test
 
 import (
 	"fmt"
@@ -18,17 +18,17 @@ import (
 func TestPodsChooseKeysAndLifetimesAndKeepTheirSubjects(t *testing.T) {
 	s := newNodeSite(t)
 	configure := func(more string) {
-		s.write("server.yaml", fmt.Sprintf(`{trustDomain: cluster.local, listen: %q, metrics: %q,
+		s.Write("server.yaml", fmt.Sprintf(`{trustDomain: cluster.local, listen: %q, metrics: %q,
   state: {sqlite: state.db}, auditLog: audit.jsonl, dnsNames: {services: true}, profile: {keyTypes: [rsa, p384]},
   clusters: [{name: k, issuer: %q, audiences: [chancery], kubeconfig: %q, nodeAgents: [default/agent]}], %s}`,
-			s.listen, s.metrics, s.api.Issuer, s.api.AdminKubeconfig, more))
+			s.Listen, s.Metrics, s.API.Issuer, s.API.AdminKubeconfig, more))
 	}
 	configure("")
-	s.admin("authority", "init")
-	s.startServer()
-	s.write("token", must(s.api.PodToken(t.Context(), s.pod("agent", "agent", "a"))))
-	s.startAgent("node: {stateDir: state}, svidTTL: 30m")
-	must(s.api.Client.CoreV1().Services("default").Create(t.Context(), &corev1.Service{
+	s.Admin("authority", "init")
+	s.StartServer()
+	s.Write("token", must(s.API.PodToken(t.Context(), s.Pod("agent", "agent", "a"))))
+	s.StartAgent("node: {stateDir: state}, svidTTL: 30m")
+	must(s.API.Client.CoreV1().Services("default").Create(t.Context(), &corev1.Service{
 		ObjectMeta: metav1.ObjectMeta{Name: "metrics"},
 		Spec:       corev1.ServiceSpec{ClusterIP: "None", Selector: map[string]string{"part-of": "shop"}},
 	}, metav1.CreateOptions{}))
@@ -36,7 +36,7 @@ func TestPodsChooseKeysAndLifetimesAndKeepTheirSubjects(t *testing.T) {
 		p := apiserver.NewPod(name, name, "a")
 		p.Labels = map[string]string{"part-of": "shop", "chancery.dev/dns-names": "true"}
 		p.Annotations = map[string]string{"chancery.dev/key-type": keyType, "chancery.dev/svid-ttl": ttl}
-		return must(s.api.CreatePod(t.Context(), p))
+		return must(s.API.CreatePod(t.Context(), p))
 	}
 
 	for _, tc := range []struct {
@@ -49,7 +49,7 @@ func TestPodsChooseKeysAndLifetimesAndKeepTheirSubjects(t *testing.T) {
 		{"long", "", "1y", ca.P384, 24 * time.Hour},
 		{"short", "p384", "1s", ca.P384, time.Minute},
 	} {
-		leaf := s.svid(create(tc.name, tc.keyType, tc.ttl)).Certificates[0]
+		leaf := s.SVID(create(tc.name, tc.keyType, tc.ttl)).Certificates[0]
 		keyType := must(ca.TypeOf(leaf.PublicKey))
 		ttl := ca.LeafLifetime(leaf.NotBefore, leaf.NotAfter)
 		if keyType != tc.wantKey || (ttl-tc.wantTTL).Abs() > 2*time.Second {
@@ -67,18 +67,18 @@ func TestPodsChooseKeysAndLifetimesAndKeepTheirSubjects(t *testing.T) {
 		{"words", "", "an hour", "write a lifetime such as"},
 	} {
 		create(tc[0], tc[1], tc[2])
-		s.says("why default/"+tc[0], "CHOICE_INVALID", tc[3])
+		s.Says("why default/"+tc[0], "CHOICE_INVALID", tc[3])
 	}
 
 	t.Log("doctor warns of a shared name only while common names come from Services")
-	if out := s.output("doctor"); strings.Contains(out, "names.shared") {
+	if out := s.Printed("doctor"); strings.Contains(out, "names.shared") {
 		t.Error(out)
 	}
-	s.server.Kill()
+	s.Server.Kill()
 	configure("defaultCommonName: dns")
-	s.startServer()
-	s.says("doctor", "names.shared", "metrics.default.svc", "accounts legacy, long, ", "defaultCommonName: derived")
-	if got := s.svid(create("late", "", "")).Certificates[0].Subject.String(); got != "CN=metrics.default.svc" {
+	s.StartServer()
+	s.Says("doctor", "names.shared", "metrics.default.svc", "accounts legacy, long, ", "defaultCommonName: derived")
+	if got := s.SVID(create("late", "", "")).Certificates[0].Subject.String(); got != "CN=metrics.default.svc" {
 		t.Errorf("with defaultCommonName: dns, the subject is %s", got)
 	}
 }

@@ -1,6 +1,6 @@
 //go:build !noclientset
 
-package agent
+package agent_test
 
 import (
 	"fmt"
@@ -16,19 +16,19 @@ func TestANodeAgentStartsAndDeliversOnAFullDisk(t *testing.T) {
 		t.Skip("set CHANCERY_FULL=1")
 	}
 	s := newNodeSite(t)
-	s.write("server.yaml", fmt.Sprintf(`{trustDomain: cluster.local, listen: %q, metrics: %q, state: {sqlite: state.db},
+	s.Write("server.yaml", fmt.Sprintf(`{trustDomain: cluster.local, listen: %q, metrics: %q, state: {sqlite: state.db},
   auditLog: audit.jsonl,
   clusters: [{name: k, issuer: %q, audiences: [chancery], kubeconfig: %q, nodeAgents: [default/agent]}]}`,
-		s.listen, s.metrics, s.api.Issuer, s.api.AdminKubeconfig))
-	s.admin("authority", "init")
-	s.startServer()
-	s.write("token", must(s.api.PodToken(t.Context(), s.pod("agent", "agent", "a"))))
-	free := durable.Inject(s.dir, func(durable.Step, func(int) error) error { return syscall.ENOSPC })
+		s.Listen, s.Metrics, s.API.Issuer, s.API.AdminKubeconfig))
+	s.Admin("authority", "init")
+	s.StartServer()
+	s.Write("token", must(s.API.PodToken(t.Context(), s.Pod("agent", "agent", "a"))))
+	free := durable.Inject(s.Dir, func(durable.Step, func(int) error) error { return syscall.ENOSPC })
 	defer free()
-	defer s.startAgent("node: {stateDir: state}")()
-	s.svid(s.pod("web", "web", "a"))
-	s.says("status", "agent.disk", "agent of node k/a")
-	s.says("why default/web", "the agent cannot store its state")
+	defer s.StartAgent("node: {stateDir: state}")()
+	s.SVID(s.Pod("web", "web", "a"))
+	s.Says("status", "agent.disk", "agent of node k/a")
+	s.Says("why default/web", "the agent cannot store its state")
 	free()
-	s.says("status", "No problems found")
+	s.Says("status", "No problems found")
 }

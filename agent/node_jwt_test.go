@@ -1,8 +1,9 @@
 //go:build !noclientset
 
-package agent
+package agent_test
 
 import (
+	"github.com/chancery-project/chancery/test/nodetest"
 	"github.com/spiffe/go-spiffe/v2/spiffeid"
 	"github.com/spiffe/go-spiffe/v2/svid/jwtsvid"
 	"github.com/spiffe/go-spiffe/v2/workloadapi"
@@ -13,21 +14,20 @@ import (
 
 // as attributes the next connection to a pod.
 func (s *nodeSite) as(p *corev1.Pod) workloadapi.ClientOption {
-	s.caller.Store(string(p.UID))
-	return workloadapi.WithAddr("unix://" + s.dir + "/s/a.sock")
+	s.Caller.Store(string(p.UID))
+	return workloadapi.WithAddr("unix://" + s.Dir + "/s/a.sock")
 }
 
 func (s *nodeSite) validJWT(validator *corev1.Pod, token string, subject *corev1.Pod) {
 	s.Helper()
 	svid, err := workloadapi.ValidateJWTSVID(s.Context(), token, "api", s.as(validator))
-	if err != nil || svid.ID.String() != idOfPod(subject).String() {
+	if err != nil || svid.ID.String() != nodetest.IDOf(subject).String() {
 		s.Errorf("validating the token of %s: %v", subject.Name, err)
 	}
 }
 
 // checkJWT returns a token of web1.
 func (s *nodeSite) checkJWT(web1, web2, db *corev1.Pod) string {
-	s.Log("a pod gets only its own JWT-SVIDs")
 	params := jwtsvid.Params{Audience: "api"}
 	tokens := map[*corev1.Pod]string{}
 	for _, p := range []*corev1.Pod{web1, web2, db} {
@@ -37,7 +37,7 @@ func (s *nodeSite) checkJWT(web1, web2, db *corev1.Pod) string {
 	if tokens[web1] == tokens[web2] {
 		s.Error("two pods share a token")
 	}
-	params.Subject = spiffeid.RequireFromString(idOfPod(web1).String())
+	params.Subject = spiffeid.RequireFromString(nodetest.IDOf(web1).String())
 	if _, err := workloadapi.FetchJWTSVID(s.Context(), params, s.as(db)); status.Code(err) != codes.PermissionDenied {
 		s.Errorf("requesting another pod's identity: %v", err)
 	}

@@ -1,6 +1,6 @@
 //go:build !noclientset
 
-package agent
+package agent_test
 
 import (
 	"context"
@@ -30,6 +30,7 @@ import (
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/sds"
 	"github.com/chancery-project/chancery/sync/client"
+	"github.com/chancery-project/chancery/test/nodetest"
 	"github.com/chancery-project/chancery/test/process"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/pki/pkitest"
@@ -41,7 +42,7 @@ const spiffeIDs = "/apis/spire.spiffe.io/v1alpha1/clusterspiffeids/"
 func (s *nodeSite) apply(path, object string) {
 	s.Helper()
 	process.Eventually(s, process.Timeout, "applied "+path, func() error {
-		return s.api.Client.RESTClient().Patch(types.ApplyPatchType).AbsPath(path).Param("fieldManager", "test").
+		return s.API.Client.RESTClient().Patch(types.ApplyPatchType).AbsPath(path).Param("fieldManager", "test").
 			Body([]byte(object)).Do(s.Context()).Error()
 	})
 }
@@ -55,10 +56,10 @@ func (s *nodeSite) spiffeID(name, class, path, more string) {
 }
 
 func (s *nodeSite) svids(p *corev1.Pod) ([]*x509svid.SVID, error) {
-	s.caller.Store(string(p.UID))
+	s.Caller.Store(string(p.UID))
 	ctx, cancel := context.WithTimeout(s.Context(), 30*time.Second)
 	defer cancel()
-	return workloadapi.FetchX509SVIDs(ctx, workloadapi.WithAddr("unix://"+s.dir+"/s/a.sock"))
+	return workloadapi.FetchX509SVIDs(ctx, workloadapi.WithAddr("unix://"+s.Dir+"/s/a.sock"))
 }
 
 func describeSVIDs(all []*x509svid.SVID) string {
@@ -94,14 +95,14 @@ func (s *nodeSite) awaitText(want string, read func() ([]byte, error)) {
 func (s *nodeSite) awaitStatus(name, want string) {
 	s.Helper()
 	s.awaitText(want, func() ([]byte, error) {
-		return s.api.Client.RESTClient().Get().AbsPath(spiffeIDs + name).DoRaw(s.Context())
+		return s.API.Client.RESTClient().Get().AbsPath(spiffeIDs + name).DoRaw(s.Context())
 	})
 }
 
 func (s *nodeSite) awaitOutput(want string, args ...string) {
 	s.Helper()
 	s.awaitText(want, func() ([]byte, error) {
-		return exec.Command(s.binary, append(args, "-c", s.dir+"/server.yaml")...).CombinedOutput()
+		return exec.Command(s.Binary, append(args, "-c", s.Dir+"/server.yaml")...).CombinedOutput()
 	})
 }
 
@@ -119,25 +120,25 @@ func TestNodeServesClusterSPIFFEIDs(t *testing.T) {
 	s.spiffeID("default", "spire", "/ns/{{ .PodMeta.Namespace }}/sa/{{ .PodSpec.ServiceAccountName }}", "fallback: true, hint: default")
 	s.spiffeID("web", "spire", "/app/{{ .PodMeta.Annotations.app }}", onlyWeb+", hint: web, ttl: 10m, jwtTtl: 1m")
 	s.spiffeID("foreign", "other", "/foreign", "")
-	s.write("server.yaml", fmt.Sprintf(`{trustDomain: cluster.local, listen: %q, metrics: %q, state: {sqlite: state.db},
+	s.Write("server.yaml", fmt.Sprintf(`{trustDomain: cluster.local, listen: %q, metrics: %q, state: {sqlite: state.db},
   auditLog: audit.jsonl, issuanceLog: log, jwt: {maxTTL: 1h}, dnsNames: {services: true, deny: [bank.example]},
   admins: [spiffe://cluster.local/app/admin], adminListen: "127.0.0.1:0",
   clusters: [{name: k, issuer: %q, audiences: [chancery], kubeconfig: %q, nodeAgents: [default/agent],
-    clusterSPIFFEIDs: {className: spire}}]}`, s.listen, s.metrics, s.api.Issuer, s.api.AdminKubeconfig))
-	s.admin("authority", "init")
-	agent := s.pod("agent", "agent", "a")
-	db := s.pod("db", "db", "a")
-	web := s.pod("web", "web", "a")
-	remote := s.pod("remote", "web", "b")
+    clusterSPIFFEIDs: {className: spire}}]}`, s.Listen, s.Metrics, s.API.Issuer, s.API.AdminKubeconfig))
+	s.Admin("authority", "init")
+	agent := s.Pod("agent", "agent", "a")
+	db := s.Pod("db", "db", "a")
+	web := s.Pod("web", "web", "a")
+	remote := s.Pod("remote", "web", "b")
 	annotate := func(p *corev1.Pod, app string) {
-		must(s.api.Client.CoreV1().Pods("default").Patch(t.Context(), p.Name, types.MergePatchType,
+		must(s.API.Client.CoreV1().Pods("default").Patch(t.Context(), p.Name, types.MergePatchType,
 			fmt.Appendf(nil, `{"metadata": {"labels": {"role": "front"}, "annotations": {"app": %q}}}`, app), metav1.PatchOptions{}))
 	}
 	annotate(web, "shop")
 	annotate(remote, "remote")
-	s.startServer()
-	s.write("token", must(s.api.PodToken(t.Context(), agent)))
-	stop := s.startAgent("node: {stateDir: state}")
+	s.StartServer()
+	s.Write("token", must(s.API.PodToken(t.Context(), agent)))
+	stop := s.StartAgent("node: {stateDir: state}")
 
 	t.Log("the first answer has the rendered ID first, and proxies keep the account's")
 	const account = "/ns/default/sa/web()[]"
@@ -146,7 +147,7 @@ func TestNodeServesClusterSPIFFEIDs(t *testing.T) {
 	if got := describeSVIDs(first); got != "/app/shop(web)[] "+account || time.Until(first[0].Certificates[0].NotAfter) > 10*time.Minute {
 		t.Fatalf("got %s until %s", got, first[0].Certificates[0].NotAfter)
 	}
-	token := must(workloadapi.FetchJWTSVID(t.Context(), jwtsvid.Params{Audience: "a"}, workloadapi.WithAddr("unix://"+s.dir+"/s/a.sock")))
+	token := must(workloadapi.FetchJWTSVID(t.Context(), jwtsvid.Params{Audience: "a"}, workloadapi.WithAddr("unix://"+s.Dir+"/s/a.sock")))
 	if token.ID.Path() != "/app/shop" || time.Until(token.Expiry) > time.Minute {
 		t.Errorf("got a token for %s until %s", token.ID, token.Expiry)
 	}
@@ -177,13 +178,13 @@ func TestNodeServesClusterSPIFFEIDs(t *testing.T) {
 
 	t.Log("the cache has the SVID")
 	stop()
-	s.caller.Store(string(web.UID)) // Envoy reconnects
-	s.server.Kill()
-	defer s.startAgent("node: {stateDir: state}")()
+	s.Caller.Store(string(web.UID)) // Envoy reconnects
+	s.Server.Kill()
+	defer s.StartAgent("node: {stateDir: state}")()
 	if again := s.awaitSVIDs(web, "/app/shop(web)[] "+account); !again[0].Certificates[0].Equal(first[0].Certificates[0]) {
 		t.Error("the restarted agent serves another certificate")
 	}
-	s.startServer()
+	s.StartServer()
 
 	t.Log("names follow the object and the Services, except for a reserved one")
 	s.spiffeID("web", "spire", "/app/{{ .PodMeta.Annotations.app }}",
@@ -204,18 +205,18 @@ func TestNodeServesClusterSPIFFEIDs(t *testing.T) {
 	}
 
 	t.Log("an imported bundle is not lost, and only Istio's proxies need it in ROOTCA")
-	s.write("partner.pem", pkitest.PEM(pkitest.New(t, "partner", nil)))
-	s.admin("trust", "import", "partner.example", s.dir+"/partner.pem")
+	s.Write("partner.pem", pkitest.PEM(pkitest.New(t, "partner", nil)))
+	s.Admin("trust", "import", "partner.example", s.Dir+"/partner.pem")
 	const needsSetting = "needs federateROOTCA"
-	out, _ := exec.Command(s.binary, "spire", "pods", "-c", s.dir+"/server.yaml").CombinedOutput()
+	out, _ := exec.Command(s.Binary, "spire", "pods", "-c", s.Dir+"/server.yaml").CombinedOutput()
 	if text := string(out); strings.Contains(text, "loses the bundles") || strings.Contains(text, needsSetting) {
 		t.Error(text)
 	}
 	s.awaitOutput("gains the bundles of partner.example", "spire", "pods")
-	must(s.api.Client.CoreV1().Pods("default").Patch(t.Context(), web.Name, types.MergePatchType,
+	must(s.API.Client.CoreV1().Pods("default").Patch(t.Context(), web.Name, types.MergePatchType,
 		[]byte(`{"metadata": {"annotations": {"sidecar.istio.io/status": "{}"}}}`), metav1.PatchOptions{}))
 	s.awaitOutput(needsSetting, "spire", "pods")
-	s.admin("trust", "forget", "partner.example")
+	s.Admin("trust", "forget", "partner.example")
 
 	t.Log("the IDs of admins and of machines' registrations are refused")
 	annotate(web, "admin")
@@ -224,7 +225,7 @@ func TestNodeServesClusterSPIFFEIDs(t *testing.T) {
 	s.awaitOutput("a problem: ClusterSPIFFEID web cannot give it spiffe://cluster.local/app/admin", "why", "default/web")
 	annotate(web, "batch")
 	s.awaitSVIDs(web, "/app/batch"+names+account)
-	s.admin("registration", "create", "--id", "/app/batch", "--group", "g", "--selector", "uid:1")
+	s.Admin("registration", "create", "--id", "/app/batch", "--group", "g", "--selector", "uid:1")
 	s.awaitSVIDs(web, account)
 	s.checkRegistered(agent, web, "/app/batch", csr.ReasonRegistration)
 	s.spiffeID("root", "spire", "/root", "admin: true, podSelector: {matchLabels: {a: b}}")
@@ -234,22 +235,22 @@ func TestNodeServesClusterSPIFFEIDs(t *testing.T) {
 	t.Log("revoking the account revokes and blocks the pod's other ID")
 	annotate(web, "last")
 	leaf := s.awaitSVIDs(web, "/app/last"+names+account)[0].Certificates[0]
-	if out := s.admin("revoke", idOfPod(web).String()); !strings.Contains(out, fmt.Sprintf("%x", leaf.SerialNumber.Bytes())) {
+	if out := s.Admin("revoke", nodetest.IDOf(web).String()); !strings.Contains(out, fmt.Sprintf("%x", leaf.SerialNumber.Bytes())) {
 		t.Errorf("the revocation lacks the certificate of /app/last:\n%s", out)
 	}
 	s.checkRegistered(agent, web, "/app/last", csr.ReasonRevoked)
 
 	t.Log("a server without JWT-SVIDs says so")
-	s.server.Kill()
-	s.write("server.yaml", strings.Replace(string(must(os.ReadFile(s.dir+"/server.yaml"))), "jwt: {maxTTL: 1h},", "", 1))
-	s.startServer()
+	s.Server.Kill()
+	s.Write("server.yaml", strings.Replace(string(must(os.ReadFile(s.Dir+"/server.yaml"))), "jwt: {maxTTL: 1h},", "", 1))
+	s.StartServer()
 	s.awaitOutput("gets no JWT-SVIDs", "spire", "pods")
 }
 
 // checkTokenLifetime checks the default JWT-SVID of the last caller.
 func (s *nodeSite) checkTokenLifetime(want time.Duration) {
 	s.Helper()
-	token := must(workloadapi.FetchJWTSVID(s.Context(), jwtsvid.Params{Audience: "b"}, workloadapi.WithAddr("unix://"+s.dir+"/s/a.sock")))
+	token := must(workloadapi.FetchJWTSVID(s.Context(), jwtsvid.Params{Audience: "b"}, workloadapi.WithAddr("unix://"+s.Dir+"/s/a.sock")))
 	if got := token.Claims["exp"].(float64) - token.Claims["iat"].(float64); got != want.Seconds() {
 		s.Errorf("the token lasts %v s, want %s", got, want)
 	}
@@ -259,7 +260,7 @@ func (s *nodeSite) checkTokenLifetime(want time.Duration) {
 // certificate that it serves.
 func (s *nodeSite) startEnvoy(p *corev1.Pod, id string) func() ([]byte, error) {
 	const source = "sds_config: {api_config_source: {api_type: GRPC, grpc_services: [{envoy_grpc: {cluster_name: agent}}]}}"
-	s.write("envoy.yaml", fmt.Sprintf(`node: {id: own, cluster: own}
+	s.Write("envoy.yaml", fmt.Sprintf(`node: {id: own, cluster: own}
 static_resources:
   clusters:
   - name: agent
@@ -279,11 +280,11 @@ static_resources:
             tls_certificate_sds_secret_configs: [{name: %q, %s}]
             validation_context_sds_secret_config: {name: "spiffe://cluster.local", %[2]s}
 `, id, source))
-	s.caller.Store(string(p.UID))
-	process.StartEnvoy(s, process.Tool(s, "envoy"), s.dir+"/envoy.yaml")
+	s.Caller.Store(string(p.UID))
+	process.StartEnvoy(s, process.Tool(s, "envoy"), s.Dir+"/envoy.yaml")
 	return func() ([]byte, error) {
 		dialer := &net.Dialer{Timeout: 5 * time.Second}
-		conn, err := tls.DialWithDialer(dialer, "unix", s.dir+"/envoy.sock", &tls.Config{InsecureSkipVerify: true})
+		conn, err := tls.DialWithDialer(dialer, "unix", s.Dir+"/envoy.sock", &tls.Config{InsecureSkipVerify: true})
 		if err != nil {
 			return nil, err
 		}
@@ -295,7 +296,7 @@ static_resources:
 
 // checkDefaultSecret checks the SVID that SDS gives the last caller.
 func (s *nodeSite) checkDefaultSecret(want *x509svid.SVID) {
-	conn := must(grpc.NewClient("unix:"+s.dir+"/s/a.sock", grpc.WithTransportCredentials(insecure.NewCredentials())))
+	conn := must(grpc.NewClient("unix:"+s.Dir+"/s/a.sock", grpc.WithTransportCredentials(insecure.NewCredentials())))
 	defer conn.Close()
 	request := &discoveryv3.DiscoveryRequest{ResourceNames: []string{sds.NameDefault}}
 	resp := must(secretv3.NewSecretDiscoveryServiceClient(conn).FetchSecrets(s.Context(), request))
@@ -311,8 +312,8 @@ func (s *nodeSite) checkRegistered(caller, pod *corev1.Pod, path, reason string)
 	s.Helper()
 	id := must(trust.ParseID("spiffe://cluster.local" + path))
 	_, _, err := client.New(client.Config{
-		Servers: []string{s.listen}, Domain: id.Domain(), Roots: client.RootsFile(s.dir + "/roots.pem"),
-		Token: func(ctx context.Context) (string, error) { return s.api.PodToken(ctx, caller) },
+		Servers: []string{s.Listen}, Domain: id.Domain(), Roots: client.RootsFile(s.Dir + "/roots.pem"),
+		Token: func(ctx context.Context) (string, error) { return s.API.PodToken(ctx, caller) },
 	}).IssueMember(s.Context(), client.MemberRequest{
 		ID: id, PodUID: string(pod.UID), Key: pkitest.NewKey(), Registration: syncwire.PodRegistration,
 	})

@@ -1,28 +1,20 @@
 //go:build !noclientset
 
-package agent
+package agent_test
 
 import (
 	"bytes"
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
-	"maps"
-	"net/http"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"strings"
-	"sync"
-	"sync/atomic"
 	"testing"
-	"time"
 
 	discoveryv3 "github.com/envoyproxy/go-control-plane/envoy/service/discovery/v3"
 	secretv3 "github.com/envoyproxy/go-control-plane/envoy/service/secret/v3"
 	"github.com/spiffe/go-spiffe/v2/svid/x509svid"
-	"github.com/spiffe/go-spiffe/v2/workloadapi"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials/insecure"
@@ -32,12 +24,10 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/csr"
-	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/sds"
-	"github.com/chancery-project/chancery/sds/socket"
 	"github.com/chancery-project/chancery/sync/client"
 	"github.com/chancery-project/chancery/test/apiserver"
-	"github.com/chancery-project/chancery/test/bench/parts"
+	"github.com/chancery-project/chancery/test/nodetest"
 	"github.com/chancery-project/chancery/test/process"
 	"github.com/chancery-project/chancery/test/synchandler"
 	"github.com/chancery-project/chancery/trust"
@@ -46,88 +36,18 @@ import (
 
 func TestMain(m *testing.M) { os.Exit(apiserver.Run(m)) }
 
-// nodeSite is a real API server and a real server, with agents in this process. Only the step from a process to its pod
-// is replaced; test/cluster covers that.
-type nodeSite struct {
-	*testing.T
-	api                          *apiserver.Server
-	dir, binary, listen, metrics string
-	server                       *process.Process
-	caller                       atomic.Value // the pod UID of the next connection
-	processes                    sync.Map     // the pod UIDs of other processes than the test, by PID
-}
+// The reasons with which a node agent refuses a pod that it does not know.
+const (
+	reasonUnknownPod = "pod_not_on_node"
+	reasonNoPodList  = "pod_list_unavailable"
+)
 
-func newNodeSite(t *testing.T) *nodeSite {
-	return &nodeSite{
-		T: t, api: apiserver.Start(t, ""), binary: must(parts.Binary(t.Context(), t.TempDir())), dir: t.TempDir(),
-		listen: process.FreeAddr(t), metrics: process.FreeAddr(t),
-	}
-}
+// nodeSite adds the checks of this package's tests to a site, whose agents have no extension.
+type nodeSite struct{ *nodetest.Site }
 
-func (s *nodeSite) write(name, text string) {
-	path := filepath.Join(s.dir, name)
-	if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o700), os.WriteFile(path, []byte(text), 0o600)); err != nil {
-		s.Fatal(err)
-	}
-}
+func newNodeSite(t *testing.T) *nodeSite { return &nodeSite{nodetest.New(t)} }
 
-func (s *nodeSite) pod(name, account, node string) *corev1.Pod {
-	return must(s.api.CreatePod(s.Context(), apiserver.NewPod(name, account, node)))
-}
-
-func (s *nodeSite) admin(args ...string) string {
-	s.Helper()
-	out, err := exec.Command(s.binary, append(args, "-c", s.dir+"/server.yaml")...).CombinedOutput()
-	if err != nil {
-		s.Fatalf("%v: %v\n%s", args, err, out)
-	}
-	return string(out)
-}
-
-func (s *nodeSite) startServer() {
-	s.server = process.StartChancery(s, s.binary, "server", s.dir+"/server.yaml")
-	s.server.WaitHTTP(s, process.Timeout, "http://"+s.metrics+"/readyz")
-}
-
-func (s *nodeSite) startAgent(mode string) (stop func()) {
-	settings := must(parseConfig(fmt.Appendf(nil, `{server: %q, serverRoots: roots.pem, trustDomain: cluster.local,
-  tokenFile: token, socket: s/a.sock, metrics: "127.0.0.1:0", files: [files], cache: {keyFile: cache.key}, %s}`,
-		s.listen, mode), s.dir+"/agent.yaml"))
-	settings.podUID = func(p socket.Peer) (string, error) {
-		if uid, known := s.processes.Load(int(p.PID)); known {
-			return uid.(string), nil
-		}
-		return s.caller.Load().(string), nil
-	}
-	ctx, cancel := context.WithCancel(s.Context())
-	var wg sync.WaitGroup
-	wg.Go(func() {
-		if err := Serve(ctx, settings, slog.New(slog.NewTextHandler(s.Output(), nil))); err != nil {
-			s.Error(err)
-		}
-	})
-	s.Cleanup(wg.Wait)
-	return func() { cancel(); wg.Wait() }
-}
-
-func (s *nodeSite) fetch(p *corev1.Pod) (*x509svid.SVID, error) {
-	s.caller.Store(string(p.UID))
-	ctx, cancel := context.WithTimeout(s.Context(), 30*time.Second)
-	defer cancel()
-	return workloadapi.FetchX509SVID(ctx, workloadapi.WithAddr("unix://"+s.dir+"/s/a.sock"))
-}
-
-func (s *nodeSite) svid(p *corev1.Pod) (svid *x509svid.SVID) {
-	s.Helper()
-	process.Eventually(s, process.Timeout, p.Name+" has an SVID", func() (err error) {
-		svid, err = s.fetch(p)
-		return err
-	})
-	if svid.ID.String() != idOfPod(p).String() {
-		s.Fatalf("pod %s got %s", p.Name, svid.ID)
-	}
-	return svid
-}
+func must[T any](v T, err error) T { return pkitest.Must(v, err) }
 
 func (s *nodeSite) refused(p *corev1.Pod, reason string) {
 	s.Helper()
@@ -136,7 +56,7 @@ func (s *nodeSite) refused(p *corev1.Pod, reason string) {
 		want = codes.Unavailable
 	}
 	process.Eventually(s, process.Timeout, p.Name+" is refused", func() error {
-		if _, err := s.fetch(p); status.Code(err) != want || !strings.Contains(err.Error(), reason) {
+		if _, err := s.Fetch(p); status.Code(err) != want || !strings.Contains(err.Error(), reason) {
 			return fmt.Errorf("got %v", err)
 		}
 		return nil
@@ -145,150 +65,147 @@ func (s *nodeSite) refused(p *corev1.Pod, reason string) {
 
 // subscribe opens an SDS stream and returns the number of secrets in its first response.
 func (s *nodeSite) subscribe(p *corev1.Pod, name string) (secretv3.SecretDiscoveryService_StreamSecretsClient, int) {
-	s.caller.Store(string(p.UID))
-	conn := must(grpc.NewClient("unix:"+s.dir+"/s/a.sock", grpc.WithTransportCredentials(insecure.NewCredentials())))
+	s.Caller.Store(string(p.UID))
+	conn := must(grpc.NewClient("unix:"+s.Dir+"/s/a.sock", grpc.WithTransportCredentials(insecure.NewCredentials())))
 	s.Cleanup(func() { conn.Close() })
 	stream := must(secretv3.NewSecretDiscoveryServiceClient(conn).StreamSecrets(s.Context()))
 	stream.Send(&discoveryv3.DiscoveryRequest{ResourceNames: []string{name}})
 	return stream, len(must(stream.Recv()).GetResources())
 }
 
-func idOfPod(p *corev1.Pod) trust.ID {
-	return must(trust.ParseID("spiffe://cluster.local/ns/default/sa/" + p.Spec.ServiceAccountName))
+// nodeScenario is a node with an agent's pod and three others, and a pod of another node.
+type nodeScenario struct {
+	*nodeSite
+	agent, web1, web2, db, remote *corev1.Pod
+
+	stopAgent func()
+	first     *x509svid.SVID // of web1
+	token     string         // a JWT-SVID of web1
 }
 
-func TestNode(t *testing.T) {
-	s := newNodeSite(t)
-	s.write("policies/none.txt", "")
-	s.write("services.yaml", nodeServices)
-	s.write("server.yaml", fmt.Sprintf(`{trustDomain: cluster.local, listen: %q, metrics: %q, state: {sqlite: state.db},
-  auditLog: audit.jsonl, issuanceLog: log, jwt: {}, policy: {files: [policies]}, mesh: {files: [services.yaml]},
-  clusters: [{name: k, issuer: %q, audiences: [chancery], kubeconfig: %q, nodeAgents: [default/agent]}]}`,
-		s.listen, s.metrics, s.api.Issuer, s.api.AdminKubeconfig))
-	s.admin("authority", "init")
-	s.startServer()
-	agent := s.pod("agent", "agent", "a")
-	remote := s.pod("remote", "web", "b")
-	web1 := s.pod("web-1", "web", "a")
-	web2 := s.pod("web-2", "web", "a")
-	db := s.pod("db", "db", "a")
-	s.write("token", must(s.api.PodToken(t.Context(), agent)))
-	s.checkAuthorization(agent, web1, db, remote)
-	const nodeMode = "node: {stateDir: state}, " +
-		"broker: {socket: b/broker.sock, ids: [spiffe://cluster.local/ns/default/sa/proxy]}"
-	stop := s.startAgent(nodeMode)
+const nodeMode = "node: {stateDir: state}, " +
+	"broker: {socket: b/broker.sock, ids: [spiffe://cluster.local/ns/default/sa/proxy]}"
 
-	t.Log("a pod sees only its own key and files")
-	first := s.svid(web1)
-	s.checkWhy(web1, db, first)
-	if trust.SameKey(first.PrivateKey.Public(), s.svid(web2).PrivateKey.Public()) {
-		t.Error("two pods share a key")
+// The steps share one API server and one CA, and each begins in the state that the previous one has left.
+func TestNode(t *testing.T) {
+	s := &nodeScenario{nodeSite: newNodeSite(t)}
+	s.Write("server.yaml", fmt.Sprintf(`{trustDomain: cluster.local, listen: %q, metrics: %q, state: {sqlite: state.db},
+  auditLog: audit.jsonl, issuanceLog: log, jwt: {},
+  clusters: [{name: k, issuer: %q, audiences: [chancery], kubeconfig: %q, nodeAgents: [default/agent]}]}`,
+		s.Listen, s.Metrics, s.API.Issuer, s.API.AdminKubeconfig))
+	s.Admin("authority", "init")
+	s.StartServer()
+	s.agent = s.Pod("agent", "agent", "a")
+	s.remote = s.Pod("remote", "web", "b")
+	s.web1 = s.Pod("web-1", "web", "a")
+	s.web2 = s.Pod("web-2", "web", "a")
+	s.db = s.Pod("db", "db", "a")
+	s.Write("token", must(s.API.PodToken(t.Context(), s.agent)))
+
+	s.Step("the server decides which pods a caller acts for", func() { s.checkAuthorization(s.agent, s.web1, s.db, s.remote) })
+	s.stopAgent = s.StartAgent(nodeMode)
+	s.Step("a pod sees only its own key and files", s.checkIsolation)
+	s.Step("only the CSI driver names other pods", func() { s.checkVolumes(s.agent, s.web1, s.db) })
+	s.Step("a pod gets only its own JWT-SVIDs", func() { s.token = s.checkJWT(s.web1, s.web2, s.db) })
+	var checkBrokerEvidence func()
+	s.Step("a broker gets the SVIDs of its node's pods", func() { checkBrokerEvidence = s.checkBroker(s.agent, s.web1, s.remote) })
+	s.Step("a deleted pod is evicted and disconnected", s.checkEviction)
+	s.Step("the cache serves while the server is down, except for a revoked SVID", s.checkCache)
+	s.Step("a corrupt cache is ignored", s.checkCorruptCache)
+	s.Step("a rotation names the pod that it waits for", func() {
+		s.Admin("rotate", "start", "--root")
+		process.Eventually(s, process.Timeout, "the gate names the pod", func() error {
+			if out := s.Admin("rotate", "status"); !strings.Contains(out, "pod default/web-1") {
+				return errors.New(out)
+			}
+			return nil
+		})
+		checkBrokerEvidence()
+	})
+	s.Step("the cache also works in sidecar mode", s.checkSidecarCache)
+}
+
+func (s *nodeScenario) checkIsolation() {
+	s.first = s.SVID(s.web1)
+	s.checkWhy(s.web1, s.db, s.first)
+	if trust.SameKey(s.first.PrivateKey.Public(), s.SVID(s.web2).PrivateKey.Public()) {
+		s.Error("two pods share a key")
 	}
-	s.svid(db)
-	s.refused(remote, reasonUnknownPod)
-	s.write("files/default/web/ca.pem", string(must(os.ReadFile(s.dir+"/roots.pem"))))
-	files := sds.PrefixFileRoot + s.dir + "/files/default/"
-	for _, name := range []string{first.ID.String(), files + "web/ca.pem", files + "db/../web/ca.pem"} {
-		_, owner := s.subscribe(web1, name)
-		if _, other := s.subscribe(db, name); owner != 1 || other != 0 {
-			t.Errorf("%s: its owner got %d secrets, another pod %d", name, owner, other)
+	s.SVID(s.db)
+	s.refused(s.remote, reasonUnknownPod)
+	s.Write("files/default/web/ca.pem", string(must(os.ReadFile(s.Dir+"/roots.pem"))))
+	files := sds.PrefixFileRoot + s.Dir + "/files/default/"
+	for _, name := range []string{s.first.ID.String(), files + "web/ca.pem", files + "db/../web/ca.pem"} {
+		_, owner := s.subscribe(s.web1, name)
+		if _, other := s.subscribe(s.db, name); owner != 1 || other != 0 {
+			s.Errorf("%s: its owner got %d secrets, another pod %d", name, owner, other)
 		}
 	}
+}
 
-	s.checkVolumes(agent, web1, db)
-	s.checkADS(web1, remote)
-	token := s.checkJWT(web1, web2, db)
-
-	checkBrokerEvidence := s.checkBroker(agent, web1, remote)
-
-	t.Log("a deleted pod is evicted and disconnected")
-	stream, _ := s.subscribe(web2, sds.NameDefault)
-	if err := s.api.Client.CoreV1().Pods("default").Delete(t.Context(), web2.Name, *metav1.NewDeleteOptions(0)); err != nil {
-		t.Fatal(err)
+func (s *nodeScenario) checkEviction() {
+	stream, _ := s.subscribe(s.web2, sds.NameDefault)
+	if err := s.API.Client.CoreV1().Pods("default").Delete(s.Context(), s.web2.Name, *metav1.NewDeleteOptions(0)); err != nil {
+		s.Fatal(err)
 	}
 	if _, err := stream.Recv(); err == nil {
-		t.Error("the stream stayed open")
+		s.Error("the stream stayed open")
 	}
-	s.refused(web2, reasonUnknownPod)
+	s.refused(s.web2, reasonUnknownPod)
+}
 
-	t.Log("the cache serves while the server is down, except for a revoked SVID")
-	s.admin("revoke", idOfPod(db).String())
-	s.server.Kill()
-	s.refused(s.pod("new", "web", "a"), reasonNoPodList) // not denied: only the server could place this pod
-	stop()
-	if cache := must(os.ReadFile(s.dir + "/state/agent.bundle.cache")); bytes.Contains(cache, []byte(web1.UID)) {
-		t.Error("the cache is not encrypted")
+func (s *nodeScenario) checkCache() {
+	s.Admin("revoke", nodetest.IDOf(s.db).String())
+	s.Server.Kill()
+	s.refused(s.Pod("new", "web", "a"), reasonNoPodList) // not denied: only the server could place this pod
+	s.stopAgent()
+	if cache := must(os.ReadFile(s.Dir + "/state/agent.bundle.cache")); bytes.Contains(cache, []byte(s.web1.UID)) {
+		s.Error("the cache is not encrypted")
 	}
-	stop = s.startAgent(nodeMode)
-	if !s.svid(web1).Certificates[0].Equal(first.Certificates[0]) {
-		t.Error("the restarted agent serves another certificate")
+	s.stopAgent = s.StartAgent(nodeMode)
+	if !s.SVID(s.web1).Certificates[0].Equal(s.first.Certificates[0]) {
+		s.Error("the restarted agent serves another certificate")
 	}
-	s.validJWT(web1, token, web1)
-	s.caller.Store(string(db.UID))
-	conn := must(grpc.NewClient("unix:"+s.dir+"/s/a.sock", grpc.WithTransportCredentials(insecure.NewCredentials())))
+	s.validJWT(s.web1, s.token, s.web1)
+	s.Caller.Store(string(s.db.UID))
+	conn := must(grpc.NewClient("unix:"+s.Dir+"/s/a.sock", grpc.WithTransportCredentials(insecure.NewCredentials())))
 	defer conn.Close()
 	request := &discoveryv3.DiscoveryRequest{ResourceNames: []string{sds.NameDefault}}
-	if _, err := secretv3.NewSecretDiscoveryServiceClient(conn).FetchSecrets(t.Context(), request); status.Code(err) != codes.Unavailable {
-		t.Errorf("fetching the revoked SVID: %v", err)
+	if _, err := secretv3.NewSecretDiscoveryServiceClient(conn).FetchSecrets(s.Context(), request); status.Code(err) != codes.Unavailable {
+		s.Errorf("fetching the revoked SVID: %v", err)
 	}
+}
 
-	t.Log("a corrupt cache is ignored")
-	stop()
-	s.write("state/agent.bundle.cache", "corrupt")
-	stop = s.startAgent(nodeMode)
-	s.refused(web1, reasonNoPodList)
-	s.startServer()
-	s.svid(web1)
+func (s *nodeScenario) checkCorruptCache() {
+	s.stopAgent()
+	s.Write("state/agent.bundle.cache", "corrupt")
+	s.stopAgent = s.StartAgent(nodeMode)
+	s.refused(s.web1, reasonNoPodList)
+	s.StartServer()
+	s.SVID(s.web1)
+}
 
-	t.Log("a rotation names the pod that it waits for")
-	s.admin("rotate", "start", "--root")
-	process.Eventually(t, process.Timeout, "the gate names the pod", func() error {
-		if out := s.admin("rotate", "status"); !strings.Contains(out, "pod default/web-1") {
-			return errors.New(out)
-		}
-		return nil
-	})
-	checkBrokerEvidence()
-	stop()
-
-	t.Log("the cache also works in sidecar mode")
-	sidecarMode := fmt.Sprintf("identity: %q", idOfPod(agent))
-	stop = s.startAgent(sidecarMode)
-	s.svid(agent)
-	process.Eventually(t, process.Timeout, "the cache exists", func() error {
-		_, err := os.Stat(s.dir + "/s/a.sock.bundle.cache")
+func (s *nodeScenario) checkSidecarCache() {
+	s.stopAgent()
+	sidecarMode := fmt.Sprintf("identity: %q", nodetest.IDOf(s.agent))
+	s.stopAgent = s.StartAgent(sidecarMode)
+	s.SVID(s.agent)
+	process.Eventually(s, process.Timeout, "the cache exists", func() error {
+		_, err := os.Stat(s.Dir + "/s/a.sock.bundle.cache")
 		return err
 	})
-	stop()
-	s.server.Kill()
-	s.startAgent(sidecarMode)
-	s.svid(agent)
-}
-
-// claimedPolicies requests the policies of workloads as a dishonest agent would describe them.
-type claimedPolicies struct {
-	asked []*chanceryv1.PolicyWorkload
-	take  func(*chanceryv1.PolicySet)
-}
-
-func (c *claimedPolicies) Leave()      {}
-func (c *claimedPolicies) Older() bool { return false }
-func (c *claimedPolicies) Subscriptions() ([]*chanceryv1.PolicyWorkload, <-chan struct{}) {
-	return c.asked, nil
-}
-func (c *claimedPolicies) Take(sets []*chanceryv1.PolicySet) {
-	for _, set := range sets {
-		c.take(set)
-	}
+	s.stopAgent()
+	s.Server.Kill()
+	s.StartAgent(sidecarMode)
+	s.SVID(s.agent)
 }
 
 // checkAuthorization checks that the server, not the agent, decides which pods a caller may act for.
 func (s *nodeSite) checkAuthorization(agent, web, db, remote *corev1.Pod) {
-	claimed := new(claimedPolicies)
 	as := func(p *corev1.Pod) *client.Client {
 		return client.New(client.Config{
-			Servers: []string{s.listen}, Domain: idOfPod(p).Domain(), Roots: client.RootsFile(s.dir + "/roots.pem"), Policies: claimed,
-			Token: func(ctx context.Context) (string, error) { return s.api.PodToken(ctx, p) },
+			Servers: []string{s.Listen}, Domain: nodetest.IDOf(p).Domain(), Roots: client.RootsFile(s.Dir + "/roots.pem"),
+			Token: func(ctx context.Context) (string, error) { return s.API.PodToken(ctx, p) },
 		})
 	}
 	key := pkitest.NewKey()
@@ -300,7 +217,7 @@ func (s *nodeSite) checkAuthorization(agent, web, db, remote *corev1.Pod) {
 		{agent, web, db, csr.ReasonNotOnNode},
 		{db, web, web, csr.ReasonNotNodeAgent},
 	} {
-		_, _, err := as(c.caller).IssueMember(s.Context(), client.MemberRequest{ID: idOfPod(c.identity), PodUID: string(c.pod.UID), Key: key})
+		_, _, err := as(c.caller).IssueMember(s.Context(), client.MemberRequest{ID: nodetest.IDOf(c.identity), PodUID: string(c.pod.UID), Key: key})
 		if r, ok := errors.AsType[*client.Refused](err); !ok || r.Reason != c.reason {
 			s.Errorf("%s for %s: got %v, want %s", c.caller.Name, c.pod.Name, err, c.reason)
 		}
@@ -318,31 +235,13 @@ func (s *nodeSite) checkAuthorization(agent, web, db, remote *corev1.Pod) {
 		}
 		done()
 	})
-	claimed.take = func(set *chanceryv1.PolicySet) {
-		w := must(policy.DecodeSet(set.GetSet())).Workload
-		if set.GetKey() != web.Name || w.Namespace != web.Namespace || !maps.Equal(w.Labels, web.Labels) {
-			s.Errorf("got the policies of %s as %+v", set.GetKey(), w)
-		}
-		if metrics := string(must(process.HTTPGet(http.DefaultClient, "http://"+s.metrics+"/metrics"))); !strings.Contains(metrics, "chancery_policy_workloads 1\n") {
-			s.Error("the server must follow exactly one workload")
-		}
-		done()
-	}
-	follow(agent, func(*chanceryv1.NodePods) {
-		claimed.asked = nil
-		for _, p := range []*corev1.Pod{remote, web} {
-			claimed.asked = append(claimed.asked, &chanceryv1.PolicyWorkload{
-				Key: p.Name, PodUid: string(p.UID), Namespace: "other", Labels: map[string]string{"app": "other"},
-			})
-		}
-	})
 }
 
 // checkWhy checks that a node agent reports a consumer for its own pod only. Only served has fetched an SVID.
 func (s *nodeSite) checkWhy(served, idle *corev1.Pod, svid *x509svid.SVID) {
 	serial := fmt.Sprintf("%x", svid.Certificates[0].SerialNumber.Bytes())
 	for _, p := range []*corev1.Pod{served, idle} {
-		out, _ := exec.Command(s.binary, "why", "default/"+p.Name, "-c", s.dir+"/server.yaml").CombinedOutput()
+		out, _ := exec.Command(s.Binary, "why", "default/"+p.Name, "-c", s.Dir+"/server.yaml").CombinedOutput()
 		text := string(out)
 		if !strings.Contains(text, "node agent default/agent is connected") ||
 			strings.Contains(text, "the workload (pod default/"+served.Name) != (p == served) ||

@@ -19,6 +19,9 @@ type NodeConfig struct {
 	// CgroupRoot is the cgroup that contains kubepods. Set it if the kubelet sets cgroupRoot. Default: /, /kubelet,
 	// /kubelet.slice, or the one above the agent's own pod if the agent can see it.
 	CgroupRoot string `json:"cgroupRoot,omitempty"`
+	// CaptureInstaller is the socket of `chancery csi --capture-socket`. With it, injected pods can request their
+	// capture rules on capture.sock, beside the agent's socket. It must be outside that directory.
+	CaptureInstaller string `json:"captureInstaller,omitempty"`
 }
 
 // parseNode validates node mode, and returns the trust domain.

@@ -1,6 +1,6 @@
 //go:build !noclientset
 
-package agent
+package agent_test
 
 import (
 	"encoding/json"
@@ -18,8 +18,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/chancery-project/chancery/test/apiserver"
-	"github.com/chancery-project/chancery/test/bench/parts"
+	"github.com/chancery-project/chancery/test/nodetest"
 	"github.com/chancery-project/chancery/test/process"
 )
 
@@ -31,13 +30,13 @@ func (s *nodeSite) withExpiry(token string, expires time.Time) string {
 		s.Fatal(err)
 	}
 	claims["exp"] = expires.Unix()
-	key := jose.JSONWebKey{Key: s.api.TokenKey, KeyID: parsed.Headers[0].KeyID}
+	key := jose.JSONWebKey{Key: s.API.TokenKey, KeyID: parsed.Headers[0].KeyID}
 	signer := must(jose.NewSigner(jose.SigningKey{Algorithm: jose.RS256, Key: key}, nil))
 	return must(must(signer.Sign(must(json.Marshal(claims)))).CompactSerialize())
 }
 
 func (s *nodeSite) signJWT(audience string) error {
-	addr := workloadapi.WithAddr("unix://" + s.dir + "/s/a.sock")
+	addr := workloadapi.WithAddr("unix://" + s.Dir + "/s/a.sock")
 	_, err := workloadapi.FetchJWTSVID(s.Context(), jwtsvid.Params{Audience: audience}, addr)
 	return err
 }
@@ -49,35 +48,31 @@ func TestAPIServerOutage(t *testing.T) {
 	}
 	t.Parallel()
 	const lifetime = 30 * time.Second
-	api := apiserver.Start(t, "")
-	binary := must(parts.Binary(t.Context(), t.TempDir()))
-	site := func() *nodeSite { return &nodeSite{T: t, api: api, binary: binary, dir: t.TempDir()} }
-	node := site()
-	sidecar := site()
-	node.listen = process.FreeAddr(t)
-	node.metrics = process.FreeAddr(t)
-	node.write("server.yaml", fmt.Sprintf(`{trustDomain: cluster.local, listen: %q, metrics: %q, jwt: {},
+	node := newNodeSite(t)
+	sidecar := &nodeSite{node.Sibling()}
+	api := node.API
+	node.Write("server.yaml", fmt.Sprintf(`{trustDomain: cluster.local, listen: %q, metrics: %q, jwt: {},
   state: {kubernetes: {namespace: default, kubeconfig: %[3]q}, sealingKey: state.key, replica: a},
   auditLog: audit.jsonl, issuanceLog: log, profile: {defaultTTL: %[4]s, maxTTL: %[4]s},
   clusters: [{name: k, issuer: %[5]q, audiences: [chancery], kubeconfig: %[3]q, nodeAgents: [default/agent]}]}`,
-		node.listen, node.metrics, api.AdminKubeconfig, lifetime, api.Issuer))
-	node.admin("authority", "init")
-	agent := node.pod("agent", "agent", "a")
-	web := node.pod("web", "web", "a")
-	db := node.pod("db", "db", "b")
-	node.startServer()
-	sidecar.listen = node.listen
-	sidecar.write("roots.pem", string(must(os.ReadFile(node.dir+"/roots.pem"))))
+		node.Listen, node.Metrics, api.AdminKubeconfig, lifetime, api.Issuer))
+	node.Admin("authority", "init")
+	agent := node.Pod("agent", "agent", "a")
+	web := node.Pod("web", "web", "a")
+	db := node.Pod("db", "db", "b")
+	node.StartServer()
+	sidecar.Listen = node.Listen
+	sidecar.Write("roots.pem", string(must(os.ReadFile(node.Dir+"/roots.pem"))))
 	tokens := map[*nodeSite]string{
 		node: must(api.PodToken(t.Context(), agent)), sidecar: must(api.PodToken(t.Context(), db)),
 	}
 	served := map[*nodeSite]*corev1.Pod{node: web, sidecar: db}
-	modes := map[*nodeSite]string{node: "node: {stateDir: state}", sidecar: fmt.Sprintf("identity: %q", idOfPod(db))}
+	modes := map[*nodeSite]string{node: "node: {stateDir: state}", sidecar: fmt.Sprintf("identity: %q", nodetest.IDOf(db))}
 	stops := map[*nodeSite]func(){}
 	for s, token := range tokens {
-		s.write("token", token)
-		stops[s] = s.startAgent(modes[s])
-		s.svid(served[s])
+		s.Write("token", token)
+		stops[s] = s.StartAgent(modes[s])
+		s.SVID(served[s])
 		process.Eventually(t, process.Timeout, "a JWT key is active", func() error { return s.signJWT("before") })
 	}
 	restart := func(caches ...string) {
@@ -90,7 +85,7 @@ func TestAPIServerOutage(t *testing.T) {
 			}
 		}
 		for s, mode := range modes {
-			stops[s] = s.startAgent(mode)
+			stops[s] = s.StartAgent(mode)
 		}
 	}
 	// afterRenewal requires valid SVIDs throughout, until both agents have one that was issued after a time.
@@ -98,7 +93,7 @@ func TestAPIServerOutage(t *testing.T) {
 		t.Helper()
 		process.Within(t, time.Until(after)+time.Minute, "both SVIDs are renewed", func() (err error) {
 			for s, p := range served {
-				if leaf := s.svid(p).Certificates[0]; time.Now().After(leaf.NotAfter) {
+				if leaf := s.SVID(p).Certificates[0]; time.Now().After(leaf.NotAfter) {
 					t.Fatalf("the SVID of %s expired at %s", p.Name, leaf.NotAfter)
 				} else if !leaf.NotAfter.After(after.Add(lifetime)) {
 					err = fmt.Errorf("the SVID of %s expires at %s", p.Name, leaf.NotAfter)
@@ -108,7 +103,7 @@ func TestAPIServerOutage(t *testing.T) {
 		})
 	}
 	metric := func(line string) error {
-		all, err := process.HTTPGet(http.DefaultClient, "http://"+node.metrics+"/metrics")
+		all, err := process.HTTPGet(http.DefaultClient, "http://"+node.Metrics+"/metrics")
 		if err == nil && !strings.Contains(string(all), line+"\n") {
 			err = fmt.Errorf("no %s", line)
 		}
@@ -119,21 +114,21 @@ func TestAPIServerOutage(t *testing.T) {
 	api.APIServer().Kill()
 	began := time.Now()
 	for s, token := range tokens {
-		s.write("token", s.withExpiry(token, began.Add(15*time.Second)))
+		s.Write("token", s.withExpiry(token, began.Add(15*time.Second)))
 	}
 	renewed(began.Add(70 * time.Second))
 	if err := metric(`chancery_server_cluster_ready{cluster="k"} 0`); err != nil {
 		t.Error(err)
 	}
 	process.Within(t, time.Second, "the server is still ready", func() error {
-		_, err := process.HTTPGet(http.DefaultClient, "http://"+node.metrics+"/readyz")
+		_, err := process.HTTPGet(http.DefaultClient, "http://"+node.Metrics+"/readyz")
 		return err
 	})
 
 	t.Log("restarted agents are served, with their caches and without")
 	restart()
 	renewed(time.Now())
-	restart(node.dir+"/state/agent.bundle.cache", sidecar.dir+"/s/a.sock.bundle.cache")
+	restart(node.Dir+"/state/agent.bundle.cache", sidecar.Dir+"/s/a.sock.bundle.cache")
 	renewed(time.Now())
 	for s := range served {
 		if err := s.signJWT("during"); err != nil {
@@ -149,8 +144,8 @@ func TestAPIServerOutage(t *testing.T) {
 	renewed(time.Now())
 
 	t.Log("the node agent follows its pods again")
-	node.write("token", tokens[node])
-	node.svid(node.pod("new", "web", "a"))
+	node.Write("token", tokens[node])
+	node.SVID(node.Pod("new", "web", "a"))
 	pods := api.Client.CoreV1().Pods("default")
 	if err := pods.Delete(t.Context(), web.Name, *metav1.NewDeleteOptions(0)); err != nil {
 		t.Fatal(err)

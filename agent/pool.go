@@ -253,5 +253,5 @@ func (p *pool) listError() string {
 	if p.listErr == nil {
 		return ""
 	}
-	return text.Shorten(p.listErr.Error(), maxReportedText)
+	return text.Shorten(p.listErr.Error(), MaxReportedText)
 }

@@ -116,8 +116,8 @@ func (p *programs) report(generation uint64) []*chanceryv1.ReportedProgram {
 		all = append(all, proto.CloneOf(x))
 	}
 	for _, x := range all {
-		x.Name = text.Clip(x.Name, maxReportedName)
-		x.Pod = text.Clip(x.Pod, maxReportedName)
+		x.Name = text.Clip(x.Name, MaxReportedName)
+		x.Pod = text.Clip(x.Pod, MaxReportedName)
 		x.Why = text.Clip(x.Why, maxWhy)
 	}
 	// The report is cut at MaxPrograms, so the programs that a gate waits for come first. A rank is the index of the

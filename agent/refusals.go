@@ -42,7 +42,7 @@ func (l *refusalLog) add(p socket.Peer, err error) {
 	} else if ok {
 		row.reason = r.Reason
 	}
-	row.detail = text.Shorten(fmt.Sprintf("pid %d: %v", p.PID, err), maxReportedText)
+	row.detail = text.Shorten(fmt.Sprintf("pid %d: %v", p.PID, err), MaxReportedText)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	i := slices.IndexFunc(l.rows, func(o refusalRow) bool { return o.podUID == row.podUID && o.reason == row.reason })

@@ -1,6 +1,6 @@
 //go:build !noclientset
 
-package agent
+package agent_test
 
 import (
 	"crypto/x509"
@@ -13,8 +13,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/chancery-project/chancery/ca"
-	"github.com/chancery-project/chancery/test/apiserver"
-	"github.com/chancery-project/chancery/test/bench/parts"
+	"github.com/chancery-project/chancery/test/nodetest"
 	"github.com/chancery-project/chancery/test/process"
 )
 
@@ -24,37 +23,33 @@ func TestRenewalsOfAnAPIServerOutageAreRevokedWithTheirAncestor(t *testing.T) {
 		t.Skip("takes two minutes; set CHANCERY_FULL=1")
 	}
 	t.Parallel()
-	api := apiserver.Start(t, "")
-	binary := must(parts.Binary(t.Context(), t.TempDir()))
-	site := func() *nodeSite { return &nodeSite{T: t, api: api, binary: binary, dir: t.TempDir()} }
-	replicas := []*nodeSite{site(), site(), site()}
-	node := replicas[0]
-	sidecar := replicas[1]
+	node := newNodeSite(t)
+	sidecar := &nodeSite{node.Sibling()}
+	replicas := []*nodeSite{node, sidecar, {node.Sibling()}}
+	api := node.API
 	for i, s := range replicas {
-		s.listen = process.FreeAddr(t)
-		s.metrics = process.FreeAddr(t)
-		s.write("server.yaml", fmt.Sprintf(`{trustDomain: cluster.local, listen: %q, metrics: %q,
+		s.Write("server.yaml", fmt.Sprintf(`{trustDomain: cluster.local, listen: %q, metrics: %q,
   state: {kubernetes: {namespace: default, kubeconfig: %[3]q}, sealingKey: state.key, replica: r%[4]d},
   auditLog: audit.jsonl, issuanceLog: log, profile: {defaultTTL: 30s, maxTTL: 30s},
   clusters: [{name: k, issuer: %[5]q, audiences: [chancery], kubeconfig: %[3]q, nodeAgents: [default/agent]}]}`,
-			s.listen, s.metrics, api.AdminKubeconfig, i, api.Issuer))
+			s.Listen, s.Metrics, api.AdminKubeconfig, i, api.Issuer))
 		if i == 0 {
-			s.admin("authority", "init")
+			s.Admin("authority", "init")
 		} else {
-			s.write("state.key", string(must(os.ReadFile(node.dir+"/state.key"))))
+			s.Write("state.key", string(must(os.ReadFile(node.Dir+"/state.key"))))
 		}
-		s.startServer()
+		s.StartServer()
 	}
-	served := map[*nodeSite]*corev1.Pod{node: node.pod("web", "web", "a"), sidecar: node.pod("db", "db", "b")}
+	served := map[*nodeSite]*corev1.Pod{node: node.Pod("web", "web", "a"), sidecar: node.Pod("db", "db", "b")}
 	tokens := map[*nodeSite]string{
-		node:    must(api.PodToken(t.Context(), node.pod("agent", "agent", "a"))),
+		node:    must(api.PodToken(t.Context(), node.Pod("agent", "agent", "a"))),
 		sidecar: must(api.PodToken(t.Context(), served[sidecar])),
 	}
 	for s, token := range tokens {
-		s.write("token", token)
+		s.Write("token", token)
 	}
-	node.startAgent("node: {stateDir: state}")
-	sidecar.startAgent(fmt.Sprintf("identity: %q", idOfPod(served[sidecar])))
+	node.StartAgent("node: {stateDir: state}")
+	sidecar.StartAgent(fmt.Sprintf("identity: %q", nodetest.IDOf(served[sidecar])))
 
 	byToken := map[*nodeSite]*x509.Certificate{}
 	current := map[*nodeSite]*x509.Certificate{}
@@ -63,7 +58,7 @@ func TestRenewalsOfAnAPIServerOutageAreRevokedWithTheirAncestor(t *testing.T) {
 		t.Helper()
 		process.Within(t, 90*time.Second, what, func() (err error) {
 			for s, p := range served {
-				leaf := s.svid(p).Certificates[0]
+				leaf := s.SVID(p).Certificates[0]
 				steps := must(ca.AttestationOf(leaf)).Ancestry.Steps
 				if current[s] = leaf; time.Now().After(leaf.NotAfter) {
 					t.Fatalf("the SVID of %s expired at %s", p.Name, leaf.NotAfter)
@@ -81,21 +76,21 @@ func TestRenewalsOfAnAPIServerOutageAreRevokedWithTheirAncestor(t *testing.T) {
 	await("both have an SVID", fresh)
 
 	api.APIServer().Kill()
-	sidecar.write("token", "unusable")
-	node.write("token", node.withExpiry(tokens[node], time.Now().Add(5*time.Second)))
+	sidecar.Write("token", "unusable")
+	node.Write("token", node.withExpiry(tokens[node], time.Now().Add(5*time.Second)))
 	await("the sidecar renews in the outage", func(s *nodeSite, steps uint64) bool { return s == node || steps >= 3 })
 	api.RestartAPIServer(t)
 	await("the node agent renews after it", func(_ *nodeSite, steps uint64) bool { return steps >= 1 })
 
 	for s, p := range served {
-		s.write("token", tokens[s])
+		s.Write("token", tokens[s])
 		stolen := fmt.Sprintf("%x", byToken[s].SerialNumber.Bytes())
-		out := replicas[2].admin("revoke", stolen, "--reason", "keyCompromise")
+		out := replicas[2].Admin("revoke", stolen, "--reason", "keyCompromise")
 		if !strings.Contains(out, fmt.Sprintf("%x", current[s].SerialNumber.Bytes())) {
 			t.Errorf("the SVID of %s is not revoked:\n%s", p.Name, out)
 		}
 		process.Within(t, 10*time.Second, p.Name+" recovers by its token", func() error {
-			if steps := must(ca.AttestationOf(s.svid(p).Certificates[0])).Ancestry.Steps; steps > 0 {
+			if steps := must(ca.AttestationOf(s.SVID(p).Certificates[0])).Ancestry.Steps; steps > 0 {
 				return fmt.Errorf("its SVID is %d renewals from a token", steps)
 			}
 			return nil

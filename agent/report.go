@@ -23,9 +23,13 @@ const (
 	maxReportedIdentities = 100
 	maxReportedConsumers  = 16
 	maxReportedSVIDs      = 8
-	maxReportedNames      = 3 // of rejected resources, and of unknown ones
-	maxReportedName       = 200
-	maxReportedText       = 500
+
+	// MaxReportedNames limits a list of rejected resources, or of unknown ones.
+	MaxReportedNames = 3
+	// MaxReportedName limits the bytes of a name.
+	MaxReportedName = 200
+	// MaxReportedText limits the bytes of a message.
+	MaxReportedText = 500
 )
 
 // report answers a server's query about a workload, for `chancery why`. It returns an encoded
@@ -66,7 +70,7 @@ func urgency(c consumers.Consumer) int {
 // describeConsumer returns a consumer's latest SVIDs, its rejections, and the unknown names that its streams request.
 func describeConsumer(c consumers.Consumer, streams []sds.StreamStatus) *adminv1.AgentConsumer {
 	out := &adminv1.AgentConsumer{
-		Name: text.Clip(c.Name, maxReportedName), Connected: c.Connected, HasRoots: c.HasRoots,
+		Name: text.Clip(c.Name, MaxReportedName), Connected: c.Connected, HasRoots: c.HasRoots,
 		BundleGeneration: c.Generation, WorkloadApi: c.API == sds.APIX509SVID || c.API == sds.APIX509Bundles,
 	}
 	for _, s := range c.SVIDs[max(0, len(c.SVIDs)-maxReportedSVIDs):] {
@@ -75,9 +79,9 @@ func describeConsumer(c consumers.Consumer, streams []sds.StreamStatus) *adminv1
 			Serial: serial, Issuer: s.Issuer, NotAfter: timestamppb.New(s.NotAfter), Acknowledged: s.Acknowledged,
 		})
 	}
-	for _, x := range c.Rejections[:min(len(c.Rejections), maxReportedNames)] {
+	for _, x := range c.Rejections[:min(len(c.Rejections), MaxReportedNames)] {
 		out.Rejections = append(out.Rejections, &adminv1.ProxyRejection{
-			Resource: text.Clip(x.Resource, maxReportedName), Message: text.Clip(x.Message, maxReportedText),
+			Resource: text.Clip(x.Resource, MaxReportedName), Message: text.Clip(x.Message, MaxReportedText),
 		})
 	}
 	for _, st := range streams {
@@ -85,8 +89,8 @@ func describeConsumer(c consumers.Consumer, streams []sds.StreamStatus) *adminv1
 			continue
 		}
 		for _, r := range st.Resources {
-			if r.Unknown && len(out.UnknownNames) < maxReportedNames {
-				out.UnknownNames = append(out.UnknownNames, text.Clip(r.Name, maxReportedName))
+			if r.Unknown && len(out.UnknownNames) < MaxReportedNames {
+				out.UnknownNames = append(out.UnknownNames, text.Clip(r.Name, MaxReportedName))
 			}
 		}
 	}
@@ -97,7 +101,7 @@ func describeConsumer(c consumers.Consumer, streams []sds.StreamStatus) *adminv1
 func (k *IdentityManager) observe(err error) {
 	message := ""
 	if err != nil {
-		message = text.Shorten(err.Error(), maxReportedText)
+		message = text.Shorten(err.Error(), MaxReportedText)
 	}
 	k.lastError.Store(message)
 	refused, _ := errors.AsType[*client.Refused](err)
@@ -119,7 +123,7 @@ func (k *IdentityManager) refusalReason() string {
 }
 
 func (k *IdentityManager) describe(name string) *adminv1.AgentIdentity {
-	out := &adminv1.AgentIdentity{Name: text.Clip(name, maxReportedName)}
+	out := &adminv1.AgentIdentity{Name: text.Clip(name, MaxReportedName)}
 	out.Error, _ = k.lastError.Load().(string)
 	if id, _ := k.Current(); id != nil {
 		out.BundleGeneration = id.Bundle.Generation()
@@ -130,12 +134,6 @@ func (k *IdentityManager) describe(name string) *adminv1.AgentIdentity {
 	}
 	return out
 }
-
-
-
-
-
-
 
 // misannotated reports whether the last request was refused because of the pod's own annotation. That is a mistake of
 // the pod's team, and no failure of the agent.

@@ -21,7 +21,7 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// A node agent keeps receiving the mesh and the services' identities for its other pods.
+// A node agent keeps receiving the extensions' resources and the services' identities for its other pods.
 func TestRevokedPodLearnsNothingNew(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		log := must(audit.Open(filepath.Join(t.TempDir(), "audit.jsonl")))
@@ -60,10 +60,10 @@ func TestRevokedPodLearnsNothingNew(t *testing.T) {
 			ids = append(ids, fmt.Sprint("spiffe://td/db", len(ids)))
 			k.config.Client.Naming.Take([]*chanceryv1.ServiceIdentities{{Service: "bank/db", SpiffeIds: ids}})
 			view, _ := source()
-			forADS, _ := unlessRevoked(k.revoked, source)()
+			forExtensions, _ := unlessRevoked(k.revoked, source)()
 			if len(view.Naming["bank/db"]) != step.names || len(view.Bundles) != 1 ||
-				(trustOf(forADS.Bundles) == nil) != step.revoked {
-				t.Errorf("%+v: SDS has %v and %d bundles, ADS %d", step, view.Naming, len(view.Bundles), len(forADS.Bundles))
+				(len(forExtensions.Bundles) == 0) != step.revoked {
+				t.Errorf("%+v: SDS has %v and %d bundles, extensions %d", step, view.Naming, len(view.Bundles), len(forExtensions.Bundles))
 			}
 		}
 		k.config.Client.Naming.Take([]*chanceryv1.ServiceIdentities{{Service: "bank/db"}}) // ends the view's goroutine

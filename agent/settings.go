@@ -6,7 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/config"
 	"github.com/chancery-project/chancery/internal/sys"
 	"github.com/chancery-project/chancery/machine/join"
@@ -27,9 +26,8 @@ type Settings struct {
 	naming  map[string][]trust.ID // by NAMESPACE/NAME
 	brokers []trust.ID            // broker.ids
 
-	extensions []ExtensionConfig
-	uses       KeyUses  // of all extensions
-	openers    []Opener // one for each extension
+	uses    KeyUses  // of all extensions
+	openers []Opener // one for each extension
 
 	enrolled *join.Machine // set by LoadEnrollment
 	doctor   Doctor        // nil unless SetDoctor was called
@@ -44,21 +42,12 @@ func Load(file string, extensions []Extension) (*Settings, error) {
 	return parseConfig(data, file, extensions)
 }
 
-// FromConfig validates a Config that does not come from a file. Paths are relative to the working directory. The keys
-// of the extensions are unset.
-func FromConfig(c Config, extensions []Extension) (*Settings, error) {
-	s := newSettings("", extensions)
-	s.Config = c
-	return s.complete()
-}
-
-func newSettings(file string, extensions []Extension) *Settings {
-	return &Settings{file: file, extensions: collect.Map(extensions, func(x Extension) ExtensionConfig { return x() })}
-}
+// FromConfig validates a Config that does not come from a file. Paths are relative to the working directory.
+func FromConfig(c Config) (*Settings, error) { return (&Settings{Config: c}).complete() }
 
 func parseConfig(data []byte, file string, extensions []Extension) (*Settings, error) {
-	s := newSettings(file, extensions)
-	if err := decodeConfig(data, extensions, s); err != nil {
+	s := &Settings{Config: *NewConfig(extensions), file: file}
+	if err := config.Decode(data, &s.Config); err != nil {
 		return nil, s.configError(err)
 	}
 	return s.complete()
@@ -66,7 +55,7 @@ func parseConfig(data []byte, file string, extensions []Extension) (*Settings, e
 
 // complete sets the defaults and validates the result.
 func (s *Settings) complete() (*Settings, error) {
-	s.uses = usesOf(s.extensions)
+	s.uses = usesOf(&s.Config)
 	if err := checkMachine(&s.Config, s.uses); err != nil {
 		return nil, s.configError(err)
 	}
@@ -91,9 +80,9 @@ func (s *Settings) complete() (*Settings, error) {
 }
 
 // usesOf combines the uses of all extensions.
-func usesOf(extensions []ExtensionConfig) (all KeyUses) {
-	for _, x := range extensions {
-		u := x.Uses()
+func usesOf(c *Config) (all KeyUses) {
+	for _, x := range c.Extensions {
+		u := x.Uses(c)
 		all.SidecarOnly = append(all.SidecarOnly, u.SidecarOnly...)
 		all.Inputs = append(all.Inputs, u.Inputs...)
 		all.Private = append(all.Private, u.Private...)
@@ -117,7 +106,7 @@ func (s *Settings) parse() (err error) {
 		return err
 	}
 	s.openers = nil
-	for _, x := range s.extensions {
+	for _, x := range s.Extensions {
 		open, err := x.Parse(s)
 		if err != nil {
 			return err

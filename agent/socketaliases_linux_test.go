@@ -27,10 +27,7 @@ func TestSocketAliases(t *testing.T) {
 		t.Errorf("another program's file: %v", err)
 	}
 	for _, name := range []string{"", ".", "..", "a/b", "/a", "agent.sock"} {
-		s := new(Settings)
-		s.Socket = DefaultSocket
-		s.SocketAliases = []string{name}
-		if s.parseAliases() == nil {
+		if checkAliases([]string{name}, DefaultSocket) == nil {
 			t.Errorf("%q is accepted", name)
 		}
 	}

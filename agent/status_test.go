@@ -1,6 +1,6 @@
 //go:build !noclientset
 
-package agent
+package agent_test
 
 import (
 	"context"
@@ -14,6 +14,7 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/chancery-project/chancery/agent"
 	"github.com/chancery-project/chancery/test/process"
 )
 
@@ -21,7 +22,7 @@ import (
 func (s *nodeSite) reports(command string, code int, patterns ...string) {
 	s.Helper()
 	process.Eventually(s, process.Timeout, fmt.Sprintf("%s reports %q", command, patterns), func() error {
-		cmd := exec.Command(s.binary, command, "-c", s.dir+"/server.yaml")
+		cmd := exec.Command(s.Binary, command, "-c", s.Dir+"/server.yaml")
 		out, _ := cmd.CombinedOutput()
 		matches := cmd.ProcessState.ExitCode() == code
 		for _, p := range patterns {
@@ -53,32 +54,33 @@ func (s *nodeSite) probed(url string, status int, pattern string) {
 func TestStatusAndReadinessOfNodes(t *testing.T) {
 	s := newNodeSite(t)
 	newCA := func(dir string) (roots string) {
-		s.write(dir+"/.keep", "")
-		s.write("server.yaml", fmt.Sprintf(`{trustDomain: cluster.local, listen: %q, metrics: %q,
+		s.Write(dir+"/.keep", "")
+		s.Write("server.yaml", fmt.Sprintf(`{trustDomain: cluster.local, listen: %q, metrics: %q,
   state: {sqlite: %s/state.db}, auditLog: %[3]s/audit.jsonl,
   clusters: [{name: k, issuer: %q, audiences: [chancery], kubeconfig: %q, nodeAgents: [default/agent]}]}`,
-			s.listen, s.metrics, dir, s.api.Issuer, s.api.AdminKubeconfig))
-		s.admin("authority", "init")
-		s.startServer()
-		return string(must(os.ReadFile(s.dir + "/" + dir + "/roots.pem")))
+			s.Listen, s.Metrics, dir, s.API.Issuer, s.API.AdminKubeconfig))
+		s.Admin("authority", "init")
+		s.StartServer()
+		return string(must(os.ReadFile(s.Dir + "/" + dir + "/roots.pem")))
 	}
-	s.write("roots.pem", newCA("first"))
-	token := must(s.api.PodToken(t.Context(), s.pod("agent", "agent", "a")))
-	s.write("token", token)
-	s.pod("web", "web", "a")
+	s.Write("roots.pem", newCA("first"))
+	token := must(s.API.PodToken(t.Context(), s.Pod("agent", "agent", "a")))
+	s.Write("token", token)
+	s.Pod("web", "web", "a")
 	s.reports("status", 0, `\ANo findings so far`, `^unknown .*may be starting: node a$`)
 
 	metrics := process.FreeAddr(t)
 	readyz := "http://" + metrics + "/readyz"
 	healthz := "http://" + metrics + "/healthz"
-	settings := must(parseConfig(fmt.Appendf(nil, `{server: %q, serverRoots: roots.pem, trustDomain: cluster.local,
-  tokenFile: token, socket: s/a.sock, metrics: %q, node: {stateDir: state}}`, s.listen, metrics), s.dir+"/agent.yaml"))
+	s.Write("agent.yaml", fmt.Sprintf(`{server: %q, serverRoots: roots.pem, trustDomain: cluster.local,
+  tokenFile: token, socket: s/a.sock, metrics: %q, node: {stateDir: state}}`, s.Listen, metrics))
+	settings := must(agent.Load(s.Dir+"/agent.yaml", nil))
 	ctx, cancel := context.WithCancel(t.Context())
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer cancel()
 	wg.Go(func() {
-		if err := Serve(ctx, settings, slog.New(slog.NewTextHandler(t.Output(), nil))); err != nil {
+		if err := agent.Serve(ctx, settings, slog.New(slog.NewTextHandler(t.Output(), nil))); err != nil {
 			t.Error(err)
 		}
 	})
@@ -86,16 +88,16 @@ func TestStatusAndReadinessOfNodes(t *testing.T) {
 	s.reports("status", 0, `\ANo problems found`, `^agents +1 connected, 1 with`, `^nodes +1 of 1 connected`)
 
 	t.Log("a connected agent cannot get a new pod an SVID, while the old ones are valid")
-	s.write("token", token[:len(token)-8]+"AAAAAAAA")
-	s.pod("new", "web", "a")
+	s.Write("token", token[:len(token)-8]+"AAAAAAAA")
+	s.Pod("new", "web", "a")
 	s.probed(readyz, http.StatusServiceUnavailable, "pod default/new has no valid SVID")
 	s.reports("status", 3, `^critical +agent.failing .*node a: pod default/new has no SVID: .*refused`, `1 FAILING`)
-	s.write("token", token)
+	s.Write("token", token)
 	s.probed(readyz, http.StatusOK, "")
 	s.reports("status", 0, `\ANo problems found`)
 
 	t.Log("a node has no agent")
-	s.pod("alone", "web", "b")
+	s.Pod("alone", "web", "b")
 	s.reports("status", 0, `\ANo findings so far`, `^unknown .*: node b$`, `^nodes +1 of 2 connected`)
 	full := process.Full() // the steps that wait for a grace period or a backoff
 	if full {
@@ -103,7 +105,7 @@ func TestStatusAndReadinessOfNodes(t *testing.T) {
 	}
 
 	t.Log("an outage of the server leaves the agent ready")
-	s.server.Kill()
+	s.Server.Kill()
 	s.probed(readyz, http.StatusOK, "")
 
 	t.Log("the agent rejects the certificate of another CA")
@@ -119,8 +121,8 @@ func TestStatusAndReadinessOfNodes(t *testing.T) {
 	}
 
 	t.Log("with that CA's roots it still does not connect, because it has pinned the first CA")
-	s.write("roots.pem", roots)
-	s.pod("later", "web", "a")
+	s.Write("roots.pem", roots)
+	s.Pod("later", "web", "a")
 	s.probed(readyz, http.StatusServiceUnavailable, "the server belongs to another CA")
 	s.reports("status", 3, `^critical +node.no-agent `, `^warning +agent.rejects-ca +1 host rejected`, `^agents +0 conn`)
 	s.probed(readyz, http.StatusServiceUnavailable, "the agent rejects the CA")

@@ -13,7 +13,7 @@ import (
 func TestTheSystemdUnitCanCreateTheDefaultSockets(t *testing.T) {
 	unit := string(must(os.ReadFile("../deploy/systemd/chancery-agent.service")))
 	writable := strings.Fields(regexp.MustCompile(`(?m)^RuntimeDirectory=(.*)$`).FindStringSubmatch(unit)[1])
-	s := must(parseConfig([]byte("machine: {}\nbroker: {ids: [spiffe://a/b]}"), "agent.yaml"))
+	s := must(parseConfig([]byte("machine: {}\nbroker: {ids: [spiffe://a/b]}"), "agent.yaml", nil))
 	for _, socket := range []string{s.Socket, s.Broker.Socket} {
 		if !slices.Contains(writable, strings.TrimPrefix(path.Dir(socket), "/run/")) {
 			t.Errorf("%s is in none of the runtime directories %v", socket, writable)

@@ -241,4 +241,3 @@ func namesOf(streams []sds.StreamStatus, own *trust.Bundle) (unknown, former []s
 	})
 	return unknown[:min(len(unknown), maxNames)], former[:min(len(former), maxNames)]
 }
-

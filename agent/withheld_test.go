@@ -8,7 +8,6 @@ import (
 	"crypto/rand"
 	"crypto/x509"
 	"crypto/x509/pkix"
-	"errors"
 	"log/slog"
 	"math/big"
 	"net/url"
@@ -16,10 +15,19 @@ import (
 	"testing"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/task"
+	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/rotate"
+	"github.com/chancery-project/chancery/sds"
 	"github.com/chancery-project/chancery/trust"
 )
+
+// fixedNotices is the agentStatus of an agent without workloads.
+type fixedNotices []string
+
+func (n fixedNotices) notEnforcing() []string                       { return n }
+func (fixedNotices) report(string) []byte                           { return nil }
+func (fixedNotices) streams() []sds.StreamStatus                    { return nil }
+func (fixedNotices) addEvidence(*chanceryv1.ConsumersState, uint64) {}
 
 // TestD23WithheldCRLsAreTold checks that an agent that accepts CRLs but withholds them from its proxies reports that,
 // so the server knows that they are not enforced.
@@ -64,9 +72,9 @@ func TestD23WithheldCRLsAreTold(t *testing.T) {
 		must(err)
 		return plain.WithCRLs(crls)
 	}
-	k := &IdentityManager{config: IdentityConfig{labels: new(task.Failure)}}
-	k.config.labels.Record(t.Context(), errors.New("no file"))
-	const fallback = "fallback: policies use the labels last read: no file"
+	const fallback = "fallback: of an extension"
+	k := new(IdentityManager)
+	handler := &sidecarHandler{IdentityManager: k, status: fixedNotices{fallback}}
 	k.Rotator = rotate.NewRotator(rotate.RotatorConfig{ID: id, Logger: slog.New(slog.DiscardHandler), Issue: func(_ context.Context, key crypto.Signer) (rotate.Issued, error) {
 		x := &x509.Certificate{
 			SerialNumber: big.NewInt(2), NotBefore: time.Now().Add(-time.Minute), NotAfter: time.Now().Add(time.Hour),
@@ -89,11 +97,11 @@ func TestD23WithheldCRLsAreTold(t *testing.T) {
 	}()
 	<-first
 	must(k.Adopt(bundle(other, otherKey)))
-	if got := k.Notices(); len(got) != 2 || !strings.Contains(got[0], "are withheld from its proxies") || got[1] != fallback {
+	if got := handler.Notices(); len(got) != 2 || !strings.Contains(got[0], "are withheld from its proxies") || got[1] != fallback {
 		t.Errorf("CRLs without that of the own issuer: %q", got)
 	}
 	must(k.Adopt(bundle(own, ownKey)))
-	if got := k.Notices(); len(got) != 1 || got[0] != fallback {
+	if got := handler.Notices(); len(got) != 1 || got[0] != fallback {
 		t.Errorf("CRLs that are served: %q", got)
 	}
 }

@@ -110,7 +110,7 @@ func (k *IdentityManager) judge(w delivered.Workload) *chanceryv1.ReportedWorklo
 	}
 	r := &chanceryv1.ReportedWorkload{PodUid: w.PodUID, Issuer: w.Issuer, Invalid: !now.Before(w.NotAfter)}
 	if w.PodUID == "" && !k.isOfPod() {
-		r.Path = text.Clip(w.Path, maxReportedName)
+		r.Path = text.Clip(w.Path, MaxReportedName)
 	}
 	overdue := syncwire.Overdue(w.NotAfter, w.Lifetime)
 	if !w.NotAfter.IsZero() {
@@ -122,7 +122,7 @@ func (k *IdentityManager) judge(w delivered.Workload) *chanceryv1.ReportedWorklo
 	if (now.Before(overdue) || onItsWay) && !lacks {
 		return r
 	}
-	r.Name = text.Clip(w.Name, maxReportedName)
+	r.Name = text.Clip(w.Name, MaxReportedName)
 	r.Volume = w.Volume
 	r.Undelivered = lacks || hasOther
 	r.Why = cmp.Or(w.Lacks, w.Lost, "it has not accepted what it was sent")

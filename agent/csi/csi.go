@@ -56,13 +56,13 @@ type driver struct {
 	spec.UnimplementedNodeServer
 	registration.UnimplementedRegistrationServer
 	Config
-	kinds map[string]VolumeKind // those of the extensions, by the attribute `files`
+	kinds     map[string]VolumeKind // those of the extensions, by the attribute `files`
 	stop      context.CancelCauseFunc
 	stopping  <-chan struct{}
 	published sync.Map // the time.Time at which each volume was complete, by target path
 
-	mu       sync.Mutex         // serializes mounts, and guards what follows
-	writers  map[string]*writer // by target path
+	mu      sync.Mutex         // serializes mounts, and guards what follows
+	writers map[string]*writer // by target path
 }
 
 // maxRequest has room for the attributes of any volume, which a pod's author chooses.

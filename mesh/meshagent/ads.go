@@ -5,14 +5,8 @@ import (
 	"context"
 	"encoding/hex"
 	"errors"
-	"fmt"
-	"log/slog"
-	"net/netip"
 
-	"github.com/prometheus/client_golang/prometheus"
-
-	"github.com/chancery-project/chancery/api/syncwire"
-	"github.com/chancery-project/chancery/ca/closures"
+	"github.com/chancery-project/chancery/agent"
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/limits"
 	"github.com/chancery-project/chancery/mesh"
@@ -21,63 +15,45 @@ import (
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/sds"
 	"github.com/chancery-project/chancery/sds/socket"
-	"github.com/chancery-project/chancery/sds/xds"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/pki"
 )
 
-// addADS adds the ADS service to the socket that c configures, and returns it. The ADS server takes over the services
-// that were in c.Also. It attests a caller with c.Attest, and refuses one whose workload is not in the mesh.
-func (s *Settings) addADS(
-	c *sds.Config, m mode, table *meshTable, toClose *closures.Tracker, reg prometheus.Registerer, logger *slog.Logger,
-) *ads.Server {
-	var beside []ads.Service
-	for _, service := range c.Also {
-		beside = append(beside, service)
-	}
-	limits.DeclareCapacity(reg, "agent_mesh_topics", table.topics.usage)
+// newADS returns the ADS server, which also serves the services beside it. It refuses a caller whose workload is not in
+// the mesh.
+func newADS(host agent.Host, policies rulesSource, table *meshTable, beside []ads.Service) *ads.Server {
+	limits.DeclareCapacity(host.Metrics, "agent_mesh_topics", table.topics.usage)
+	s := host.Settings
 	cluster := s.Cluster
 	if s.Machine != nil {
 		cluster = cmp.Or(s.Machine.MeshCluster, cluster)
 	}
-	server := ads.New(ads.Config{
-		Table: table.Subscribe, Topics: &table.topics, Cluster: cluster, Logger: logger, Metrics: reg, Beside: beside,
-		GuardWaypoint: s.guardWaypoint, Closures: toClose,
+	var guard waypointGuard
+	if s.Node != nil {
+		guard.installer = s.Node.CaptureInstaller
+	}
+	return ads.New(ads.Config{
+		Table: table.Subscribe, Topics: &table.topics, Cluster: cluster, Logger: host.Logger, Metrics: host.Metrics,
+		Beside: beside, GuardWaypoint: guard.install, Closures: host.Closures,
 		Attest: func(ctx context.Context) (*ads.Workload, error) {
 			peer, ok := socket.PeerOf(ctx)
 			if !ok {
 				return nil, errors.New("connection has no peer credentials")
 			}
-			source, err := c.Attest(ctx, peer)
+			source, err := host.Attest(ctx, peer)
 			if err != nil {
 				return nil, err
 			}
-			rules, err := m.rulesOf(peer)
+			rules, err := policies.rulesOf(peer)
 			if err != nil {
 				return nil, err
 			}
 			if why := policy.WhyNotInMesh(rules.Table.Status().Set); why != "" {
 				return nil, errors.New(why)
 			}
-			return rules.workload(unlessRevoked(m.revocationOf(ctx, peer), source)), nil
+			return rules.workload(host.UnlessRevoked(ctx, peer, source)), nil
 		},
 	})
-	c.Also = []sds.Service{server}
-	return server
-}
-
-func (s *sidecar) rulesOf(peer socket.Peer) (*Rules, error) { return s.policies.rulesOf(peer) }
-
-func (n *node) rulesOf(peer socket.Peer) (*Rules, error) { return n.policies.rulesOf(peer) }
-
-// withProxiesPage adds the page /proxies. A node or machine agent adds it only on a loopback address, because any pod
-// or host could otherwise read about other workloads.
-func (s *Settings) withProxiesPage(pages map[string]func() string, server *ads.Server) map[string]func() string {
-	sidecar := s.Node == nil && s.Machine == nil
-	if addr, err := netip.ParseAddrPort(s.Metrics); sidecar || (err == nil && addr.Addr().IsLoopback()) {
-		pages["/proxies"] = server.String
-	}
-	return pages
 }
 
 // workload describes the workload to the ADS server.
@@ -117,19 +93,4 @@ func trustOf(bundles []*trust.Bundle) *ads.Trust {
 	}
 	t.Federated = collect.Map(bundles[1:], func(b *trust.Bundle) string { return b.Domain().String() })
 	return t
-}
-
-// unreadableFiles returns a notice if a proxy cannot load the files of a TLS rule. It names only the first such proxy.
-func unreadableFiles(streams []sds.StreamStatus) []string {
-	for _, st := range streams {
-		if nack := st.LastNACK; nack != nil && len(nack.Names) > 0 && xds.ProxyFilesSecret(nack.Names[0]) != nil {
-			proxy := fmt.Sprint("process ", st.Peer.PID)
-			if st.Peer.PodUID != "" {
-				proxy = "the pod with the UID " + st.Peer.PodUID
-			}
-			return []string{fmt.Sprintf("%s%s%s: it cannot load a certificate for the outside: %.120q",
-				syncwire.NoticeFallback, syncwire.NoticeUnsupported, proxy, nack.Message)}
-		}
-	}
-	return nil
 }

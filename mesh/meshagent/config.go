@@ -1,5 +1,17 @@
 package meshagent
 
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"os"
+
+	"github.com/chancery-project/chancery/agent"
+	"github.com/chancery-project/chancery/internal/config"
+	"github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/trust"
+)
+
 // Config holds the mesh's keys of an agent's config file.
 type Config struct {
 	// Labels holds the workload's labels, which policies select on; use `{}` if it has none. It cannot be combined with
@@ -14,24 +26,6 @@ type Config struct {
 	Gateway *GatewayConfig `json:"gateway,omitempty"`
 	// DenialsNamePolicies makes ext_authz responses reveal to a denied client which policy denied it. Default: false.
 	DenialsNamePolicies bool `json:"denialsNamePolicies,omitempty"`
-	// Node holds more keys of the agent's group node.
-	Node NodeConfig `json:"node"`
-	// Machine holds more keys of the agent's group machine.
-	Machine MachineConfig `json:"machine"`
-}
-
-// NodeConfig holds the mesh's keys for node mode.
-type NodeConfig struct {
-	// CaptureInstaller is the socket of `chancery csi --capture-socket`. With it, injected pods can request their
-	// capture rules on capture.sock, beside the agent's socket. It must be outside that directory.
-	CaptureInstaller string `json:"captureInstaller,omitempty"`
-}
-
-// MachineConfig holds the mesh's keys for machine mode.
-type MachineConfig struct {
-	// MeshCluster is the entry of the server's mesh.clusters whose services and pods the machine's proxies call. It is
-	// needed only if there are several. Default: the only one, or else none.
-	MeshCluster string `json:"meshCluster,omitempty"`
 }
 
 // GatewayConfig identifies the gateway or waypoint that a workload implements.
@@ -59,4 +53,90 @@ type GatewayServiceConfig struct {
 	Namespace string `json:"namespace,omitempty"`
 	// Name is the object's name. Required.
 	Name string `json:"name"`
+}
+
+// suffixPolicies ends the name of a file with a workload's cached policies.
+const suffixPolicies = ".policies"
+
+// policyDir, in a node agent's state directory, has one file per pod with its last accepted policies.
+const policyDir = "policies"
+
+// Uses implements agent.ExtensionConfig.
+func (c *Config) Uses(of *agent.Config) agent.KeyUses {
+	const entry = "a workload has the labels of its WorkloadEntry"
+	uses := agent.KeyUses{
+		SidecarOnly: []agent.ModeKey{
+			{Name: "labels", Set: c.Labels != nil, WhyNotOnMachine: entry},
+			{Name: "labelsFile", Set: c.LabelsFile != "", WhyNotOnMachine: entry},
+			{Name: "gateway", Set: c.Gateway != nil, WhyNotOnMachine: entry},
+		},
+		Inputs:         []agent.Input{{Key: "labelsFile", Path: &c.LabelsFile}},
+		BundleSuffixes: []string{suffixPolicies},
+		NodeDirs:       []string{policyDir},
+	}
+	if of.Node != nil {
+		uses.Private = []*string{&of.Node.CaptureInstaller}
+	}
+	return uses
+}
+
+// Parse implements agent.ExtensionConfig.
+func (c *Config) Parse(s *agent.Settings) (agent.Opener, error) {
+	w, err := c.workload(s.ID())
+	return settings{Config: *c, sidecar: w}.open, err
+}
+
+// SkipUnreadable implements agent.ExtensionConfig. The rest of the config is checked with empty labels.
+func (c *Config) SkipUnreadable(check *config.Check) bool {
+	if c.LabelsFile == "" {
+		return false
+	}
+	check.Host("labelsFile", func() error { _, err := ReadLabels(c.LabelsFile); return err })
+	c.LabelsFile = ""
+	c.Labels = map[string]string{}
+	return true
+}
+
+// workload returns the sidecar's workload, which policies select on. Without labels or labelsFile it returns nil, and
+// no policies are served, because a workload with unknown labels would escape the policies that select it.
+func (c *Config) workload(id trust.ID) (*policy.Workload, error) {
+	if c.Labels == nil && c.LabelsFile == "" {
+		if c.Gateway != nil {
+			return nil, errors.New("gateway requires labels or labelsFile; use `labels: {}` if the workload has no labels")
+		}
+		return nil, nil
+	}
+	if c.Labels != nil && c.LabelsFile != "" {
+		return nil, errors.New("labels and labelsFile are both set; set one")
+	}
+	host, _ := os.Hostname() // usually the pod's name
+	w, err := WorkloadOf(id, host)
+	if err != nil {
+		return nil, fmt.Errorf("labels: %w", err)
+	}
+	w.Labels = c.Labels
+	err = CheckLabels(c.Labels)
+	if err != nil {
+		return nil, fmt.Errorf("labels: %w", err)
+	}
+	if c.LabelsFile != "" {
+		w.Labels, err = ReadLabels(c.LabelsFile)
+		if err != nil {
+			return nil, fmt.Errorf("labelsFile: %w", err)
+		}
+	}
+	if g := c.Gateway; g != nil {
+		made := policy.Gateway{Name: g.Name, Class: g.Class, Waypoint: g.Waypoint}
+		for _, x := range g.Services {
+			x.Namespace = cmp.Or(x.Namespace, w.Namespace)
+			made.Services = append(made.Services, policy.TargetRef{
+				Group: x.Group, Kind: x.Kind, Namespace: x.Namespace, Name: x.Name,
+			})
+		}
+		w.Gateway, err = GatewayOf(made)
+		if err != nil {
+			return nil, fmt.Errorf("gateway: %w", err)
+		}
+	}
+	return &w, nil
 }

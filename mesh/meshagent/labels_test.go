@@ -2,6 +2,7 @@ package meshagent
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"maps"
@@ -168,4 +169,15 @@ func FuzzParse(f *testing.F) {
 			t.Errorf("%q is read as %v, and written again as %v, %v", data, labels, again, err)
 		}
 	})
+}
+
+func TestUnreadableLabelsAreAFallback(t *testing.T) {
+	p := newSidecarPolicies(nil, rulesWeb, "", "labels", slog.New(slog.DiscardHandler))
+	if got := p.notices(); got != nil {
+		t.Errorf("at first: %q", got)
+	}
+	p.labels.Failure.Record(t.Context(), errors.New("no file"))
+	if got := p.notices(); len(got) != 1 || got[0] != "fallback: policies use the labels last read: no file" {
+		t.Errorf("got %q", got)
+	}
 }

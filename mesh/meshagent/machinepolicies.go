@@ -6,12 +6,13 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"log/slog"
 	"maps"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 
+	"github.com/chancery-project/chancery/agent"
 	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/internal/infile"
@@ -20,33 +21,36 @@ import (
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/sds/consumers"
 	"github.com/chancery-project/chancery/sds/socket"
+	"github.com/chancery-project/chancery/trust"
 )
 
 // manyProxies is the size of machinePolicies.proxies at which the processes that have exited are dropped from it.
 const manyProxies = 256
 
-// machinePolicies is the client.Policies of a machine's workloads. A workload is an identity of the form
+// machinePolicies is the meshclient.Policies of a machine's workloads. A workload is an identity of the form
 // /ns/NAMESPACE/sa/ACCOUNT. The server takes its labels from its WorkloadEntry, and the agent learns them from the
 // policy set. A subscription is never removed, because open streams refer to it.
 type machinePolicies struct {
 	poolPolicies
-	machine *machine
+	machine agent.Machine
+	dir     string // has the cached policies
+	logger  *slog.Logger
+
 	proxies map[consumers.Process]string // the path of the workload whose policies each process got
 	lists   int                          // counts the lists of registrations; see Subscriptions
 }
 
-func newMachinePolicies(m *machine, c RulesConfig) (*machinePolicies, error) {
-	p := &machinePolicies{machine: m, proxies: map[consumers.Process]string{}}
-	return p, p.open(p, c)
+func newMachinePolicies(m agent.Machine, dir string, logger *slog.Logger) *machinePolicies {
+	return &machinePolicies{machine: m, dir: dir, logger: logger, proxies: map[consumers.Process]string{}}
 }
 
 // rulesOf returns the policies of a process's default identity, which is the one that a proxy presents.
 func (p *machinePolicies) rulesOf(peer socket.Peer) (*Rules, error) {
-	c, _, err := p.machine.callerOf(context.Background(), peer)
+	id, running, err := p.machine.DefaultIdentity(peer)
 	if err != nil {
 		return nil, err
 	}
-	r, err := p.subscribe(peer, c.matched[0])
+	r, err := p.subscribe(running, peer, id)
 	if err != nil {
 		return nil, err
 	}
@@ -54,14 +58,14 @@ func (p *machinePolicies) rulesOf(peer socket.Peer) (*Rules, error) {
 	return r.Rules, nil
 }
 
-// subscribe returns the subscription of a registration's workload, and starts it on first use. It records that the peer
-// enforces that workload's policies.
-func (p *machinePolicies) subscribe(peer socket.Peer, of *registration) (*subscription, error) {
-	w, err := WorkloadOf(of.id, p.machine.settings.enrolled.Name)
+// subscribe returns the subscription of an identity's workload. On first use it starts one that lasts until ctx is
+// canceled. It records that the peer enforces that workload's policies.
+func (p *machinePolicies) subscribe(ctx context.Context, peer socket.Peer, id trust.ID) (*subscription, error) {
+	w, err := WorkloadOf(id, p.machine.Name())
 	if err != nil {
 		return nil, fmt.Errorf("the process's default identity is not in the mesh: %w", err)
 	}
-	path := of.id.Path()
+	path := id.Path()
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.remember(peer, path)
@@ -69,11 +73,11 @@ func (p *machinePolicies) subscribe(peer socket.Peer, of *registration) (*subscr
 		return r, nil
 	}
 	// A SPIFFE ID has no plus sign, and its segments are safe in a file name.
-	file := filepath.Join(p.machine.settings.Machine.StateDir, w.Namespace+"+"+w.ServiceAccount+suffixPolicies)
-	logger := p.machine.config.Logger.With("workload", path)
+	file := filepath.Join(p.dir, w.Namespace+"+"+w.ServiceAccount+suffixPolicies)
+	logger := p.logger.With("workload", path)
 	r := &subscription{Rules: NewRules(file, cachedWorkload(file, w), logger), key: path}
 	p.denyIfRemoved(r)
-	p.start(of.running, p.machine.pool, r)
+	p.start(ctx, p.machine.Go, r)
 	return r, nil
 }
 
@@ -111,25 +115,21 @@ func (p *machinePolicies) remember(peer socket.Peer, path string) {
 	p.proxies[process] = path
 }
 
-// keepDefault orders the registrations of a process so that a proxy keeps the identity whose policies it enforces. A
-// proxy that has lost that identity gets none, because it would serve another identity with the wrong policies.
-func (p *machinePolicies) keepDefault(peer socket.Peer, matched []*registration) []*registration {
+// PinnedIdentity makes a proxy keep the identity whose policies it enforces. It would otherwise serve another identity
+// with the wrong policies.
+func (p *machinePolicies) PinnedIdentity(peer socket.Peer) (path string, isProxy bool) {
 	p.mu.Lock()
-	path, isProxy := p.proxies[consumers.ProcessOf(peer)]
-	p.mu.Unlock()
-	if !isProxy {
-		return matched
-	}
-	i := slices.IndexFunc(matched, func(r *registration) bool { return r.id.Path() == path })
-	if i < 0 {
-		return nil
-	}
-	return slices.Concat(matched[i:i+1], matched[:i], matched[i+1:])
+	defer p.mu.Unlock()
+	path, isProxy = p.proxies[consumers.ProcessOf(peer)]
+	return path, isProxy
 }
 
-// listed handles a list of registrations or an eviction. A server ignores the subscriptions of identities that it does
+// Proxied returns false, because a machine has no pods.
+func (*machinePolicies) Proxied(agent.PodInfo, uint16) bool { return false }
+
+// Listed handles a list of registrations or an eviction. A server ignores the subscriptions of identities that it does
 // not know yet, so they are all made again.
-func (p *machinePolicies) listed() {
+func (p *machinePolicies) Listed() {
 	defer p.changed.Notify()
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -139,15 +139,10 @@ func (p *machinePolicies) listed() {
 	}
 }
 
-// registered reports whether the machine still has a registration for a subscription's workload.
-func (p *machinePolicies) registered(r *subscription) bool {
-	return slices.ContainsFunc(p.machine.current().all, func(x *registration) bool { return x.id.Path() == r.key })
-}
-
 // denyIfRemoved denies all traffic to a workload that has lost its registration, since its proxies still hold the
 // certificate.
 func (p *machinePolicies) denyIfRemoved(r *subscription) {
-	if p.registered(r) {
+	if p.machine.Registered(r.key) {
 		return
 	}
 	w := r.Table.Status().Workload
@@ -165,7 +160,7 @@ func (p *machinePolicies) take(r *subscription, set *chanceryv1.PolicySet) {
 	set.Key = asked[0].GetKey()
 	r.Table.Take([]*chanceryv1.PolicySet{set})
 	if why := policy.WhyNotInMesh(r.Table.Status().Set); why != "" && why != policy.WhyNotInMesh(before.Set) {
-		p.machine.config.Logger.Error("denying all traffic to a workload", "workload", r.key, "reason", why)
+		p.logger.Error("denying all traffic to a workload", "workload", r.key, "reason", why)
 	}
 }
 
@@ -175,7 +170,7 @@ func (p *machinePolicies) Take(sets []*chanceryv1.PolicySet) {
 	defer p.mu.Unlock()
 	for _, set := range sets {
 		path, _, _ := strings.Cut(set.GetKey(), "+")
-		if r := p.workloads[path]; r != nil && p.registered(r) {
+		if r := p.workloads[path]; r != nil && p.machine.Registered(r.key) {
 			p.take(r, set)
 		}
 	}
@@ -196,7 +191,7 @@ func (p *machinePolicies) Subscriptions() (all []*chanceryv1.PolicyWorkload, cha
 		w.PodUid = mesh.MachinePodUID
 		w.Labels = nil
 		w.Gateway = ""
-		if p.registered(r) && len(w.Key) <= maxKey && max(len(w.Namespace), len(w.ServiceAccount)) <= maxName {
+		if p.machine.Registered(r.key) && len(w.Key) <= maxKey && max(len(w.Namespace), len(w.ServiceAccount)) <= maxName {
 			all = append(all, w) // a server would close the stream for a longer key or name
 		}
 	}
@@ -212,22 +207,26 @@ func (p *machinePolicies) String() string {
 	return cmp.Or(strings.Join(parts, "\n\n"), "No process has requested policies.")
 }
 
-// describe returns the state of the first registered workload, with the rejections of all, or nil if there is none.
-func (p *machinePolicies) describe() (out *adminv1.AgentPolicies) {
+// describe adds the state of the first registered workload, with the rejections of all, if there is one.
+func (p *machinePolicies) describe(_ string, report *adminv1.AgentReport) {
+	var out *adminv1.AgentPolicies
 	var rejections []*adminv1.ProxyRejection
-	for _, r := range slices.DeleteFunc(p.all(), func(r *subscription) bool { return !p.registered(r) }) {
+	for _, r := range p.all() {
+		if !p.machine.Registered(r.key) {
+			continue
+		}
 		one := r.describe()
 		out = cmp.Or(out, one)
 		rejections = append(rejections, one.Rejections...)
 		if why := policy.WhyNotInMesh(r.Table.Status().Set); why != "" {
 			rejections = append(rejections, &adminv1.ProxyRejection{
-				By: mesh.NotInMeshRejecter, Resource: "the proxy of " + text.Clip(r.key, maxReportedName),
-				Message: text.Clip(why, maxReportedText),
+				By: mesh.NotInMeshRejecter, Resource: "the proxy of " + text.Clip(r.key, agent.MaxReportedName),
+				Message: text.Clip(why, agent.MaxReportedText),
 			})
 		}
 	}
 	if out != nil {
-		out.Rejections = rejections[:min(len(rejections), maxReportedNames)]
+		out.Rejections = rejections[:min(len(rejections), agent.MaxReportedNames)]
 	}
-	return out
+	report.Policies = out
 }

@@ -22,13 +22,14 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/internal/notify"
 	"github.com/chancery-project/chancery/mesh"
+	"github.com/chancery-project/chancery/mesh/meshsync"
 	"github.com/chancery-project/chancery/rotate/evidence"
 	"github.com/chancery-project/chancery/sync/hub"
 	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
-// meshWorld is two replicas with the same mesh, and an agent.
-type meshWorld struct {
+// meshReplicas is two replicas with the same mesh, and an agent.
+type meshReplicas struct {
 	t        *testing.T
 	table    notify.Table[[]byte]
 	replicas [2]*hub.Hub
@@ -36,11 +37,11 @@ type meshWorld struct {
 	link     *meshLink
 }
 
-func inMeshWorld(t *testing.T, f func(*testing.T, *meshWorld)) {
+func withMeshReplicas(t *testing.T, f func(*testing.T, *meshReplicas)) {
 	synctest.Test(t, func(t *testing.T) {
-		w := &meshWorld{t: t, agent: newMeshTable(slog.New(slog.DiscardHandler))}
+		w := &meshReplicas{t: t, agent: newMeshTable(slog.New(slog.DiscardHandler))}
 		for i := range w.replicas {
-			w.replicas[i] = hub.New(hub.Config{Mesh: &w.table})
+			w.replicas[i] = hub.New(hub.Config{Extensions: []hub.Extension{meshsync.New(meshsync.Config{Mesh: &w.table})}})
 			defer w.replicas[i].Close()
 			if err := w.replicas[i].Publish(new(chanceryv1.SyncUpdate)); err != nil {
 				t.Fatal(err)
@@ -94,7 +95,7 @@ func (l *meshLink) SendMsg(m any) error {
 }
 
 // connect opens a stream. With whole, the server sees no interest, and sends everything.
-func (w *meshWorld) connect(replica int, whole bool) {
+func (w *meshReplicas) connect(replica int, whole bool) {
 	w.disconnect()
 	l := &meshLink{requests: make(chan *chanceryv1.SyncRequest, 8), updates: make(chan *chanceryv1.SyncUpdate)}
 	l.ctx, l.cancel = context.WithCancel(context.Background())
@@ -125,7 +126,7 @@ func (w *meshWorld) connect(replica int, whole bool) {
 	}()
 }
 
-func (w *meshWorld) disconnect() {
+func (w *meshReplicas) disconnect() {
 	if w.link != nil {
 		w.link.cancel()
 		synctest.Wait()
@@ -133,12 +134,12 @@ func (w *meshWorld) disconnect() {
 }
 
 // settle returns the bytes that the agent has received since the last call.
-func (w *meshWorld) settle() int64 {
+func (w *meshReplicas) settle() int64 {
 	time.Sleep(time.Second)
 	return w.link.received.Swap(0)
 }
 
-func (w *meshWorld) put(all map[string]*mesh.Resource, removed ...string) {
+func (w *meshReplicas) put(all map[string]*mesh.Resource, removed ...string) {
 	encoded := map[string][]byte{}
 	for key, r := range all {
 		encoded[key] = pkitest.Must(json.Marshal(r))
@@ -147,7 +148,7 @@ func (w *meshWorld) put(all map[string]*mesh.Resource, removed ...string) {
 }
 
 // expect compares the keys of the agent's destinations and pods.
-func (w *meshWorld) expect(when, want string) {
+func (w *meshReplicas) expect(when, want string) {
 	w.t.Helper()
 	w.settle()
 	u, _ := w.agent.table.Since(0)
@@ -157,7 +158,7 @@ func (w *meshWorld) expect(when, want string) {
 	}
 }
 
-func (w *meshWorld) has(key string) bool {
+func (w *meshReplicas) has(key string) bool {
 	_, ok := w.agent.table.Get(key)
 	return ok
 }
@@ -184,7 +185,7 @@ func meshService(n int, pods ...int) map[string]*mesh.Resource {
 }
 
 func TestAgentReceivesOnlyWhatItsProxiesUse(t *testing.T) {
-	inMeshWorld(t, func(t *testing.T, w *meshWorld) {
+	withMeshReplicas(t, func(t *testing.T, w *meshReplicas) {
 		w.agent.topics.Subscribe(serviceTopic(1))
 		w.connect(0, false)
 		if w.settle(); w.has(serviceTopic(1).Key()) || w.has(mesh.PartialKey) {
@@ -242,7 +243,7 @@ func TestAgentReceivesOnlyWhatItsProxiesUse(t *testing.T) {
 }
 
 func TestAgentWithTooManyTopicsReceivesEverything(t *testing.T) {
-	inMeshWorld(t, func(t *testing.T, w *meshWorld) {
+	withMeshReplicas(t, func(t *testing.T, w *meshReplicas) {
 		w.put(meshService(1, 10))
 		w.connect(0, false)
 		for n := range mesh.MaxTopics {
@@ -261,7 +262,7 @@ func TestAgentWithTooManyTopicsReceivesEverything(t *testing.T) {
 
 // The agent's table must come to equal the server's, as far as its topics go, whatever happens in whichever order.
 func TestMeshSubscriptionConverges(t *testing.T) {
-	inMeshWorld(t, func(t *testing.T, w *meshWorld) {
+	withMeshReplicas(t, func(t *testing.T, w *meshReplicas) {
 		random := rand.New(rand.NewPCG(1, 2))
 		held := map[mesh.Topic]bool{}
 		whole := false

@@ -9,8 +9,6 @@ import (
 	"fmt"
 	"net"
 	"os"
-	"os/exec"
-	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -24,34 +22,16 @@ import (
 	"github.com/chancery-project/chancery/test/process"
 )
 
-// output returns what a command prints, whatever its exit code.
-func (s *nodeSite) output(command string) string {
-	out, _ := exec.Command(s.binary, append(strings.Fields(command), "-c", s.dir+"/server.yaml")...).CombinedOutput()
-	return string(out)
-}
-
-// says waits until a command's output has all the parts.
-func (s *nodeSite) says(command string, parts ...string) {
-	s.Helper()
-	process.Eventually(s, process.Timeout, command+" says "+strings.Join(parts, " and "), func() error {
-		out := s.output(command)
-		if slices.ContainsFunc(parts, func(part string) bool { return !strings.Contains(out, part) }) {
-			return errors.New(out)
-		}
-		return nil
-	})
-}
-
 func TestNodeAgentProbesAnAnnotatedPod(t *testing.T) {
 	s := newNodeSite(t)
-	s.write("server.yaml", fmt.Sprintf(`{trustDomain: cluster.local, listen: %q, metrics: %q, state: {sqlite: state.db},
+	s.Write("server.yaml", fmt.Sprintf(`{trustDomain: cluster.local, listen: %q, metrics: %q, state: {sqlite: state.db},
   auditLog: audit.jsonl, issuanceLog: log,
   clusters: [{name: k, issuer: %q, audiences: [chancery], kubeconfig: %q, nodeAgents: [default/agent]}]}`,
-		s.listen, s.metrics, s.api.Issuer, s.api.AdminKubeconfig))
-	s.admin("authority", "init")
-	s.startServer()
-	s.write("token", must(s.api.PodToken(t.Context(), s.pod("agent", "agent", "a"))))
-	s.startAgent("node: {stateDir: state}")
+		s.Listen, s.Metrics, s.API.Issuer, s.API.AdminKubeconfig))
+	s.Admin("authority", "init")
+	s.StartServer()
+	s.Write("token", must(s.API.PodToken(t.Context(), s.Pod("agent", "agent", "a"))))
+	s.StartAgent("node: {stateDir: state}")
 
 	const podIP = "127.0.0.7"
 	l := must(net.Listen("tcp", podIP+":0"))
@@ -60,18 +40,18 @@ func TestNodeAgentProbesAnAnnotatedPod(t *testing.T) {
 	annotated := func(name, probe string) *corev1.Pod {
 		p := apiserver.NewPod(name, name, "a")
 		p.Annotations = map[string]string{"chancery.dev/probe": probe, "chancery.dev/keys-in-memory": "true"}
-		p = must(s.api.CreatePod(t.Context(), p))
+		p = must(s.API.CreatePod(t.Context(), p))
 		p.Status.Phase = corev1.PodRunning
 		p.Status.PodIP = podIP
 		p.Status.PodIPs = []corev1.PodIP{{IP: podIP}}
-		return must(s.api.Client.CoreV1().Pods(p.Namespace).UpdateStatus(t.Context(), p, metav1.UpdateOptions{}))
+		return must(s.API.Client.CoreV1().Pods(p.Namespace).UpdateStatus(t.Context(), p, metav1.UpdateOptions{}))
 	}
 	web := annotated("web", port)
 	var config atomic.Pointer[tls.Config]
 	reload := func() {
-		svid := s.svid(web)
+		svid := s.SVID(web)
 		roots := x509.NewCertPool()
-		roots.AppendCertsFromPEM(must(os.ReadFile(s.dir + "/roots.pem")))
+		roots.AppendCertsFromPEM(must(os.ReadFile(s.Dir + "/roots.pem")))
 		own := tls.Certificate{PrivateKey: svid.PrivateKey}
 		for _, c := range svid.Certificates {
 			own.Certificate = append(own.Certificate, c.Raw)
@@ -90,40 +70,40 @@ func TestNodeAgentProbesAnAnnotatedPod(t *testing.T) {
 			}()
 		}
 	}()
-	s.says("rotate plan --root", "1 tested, ")
-	s.says("trust migrate plan --to new.example", "0 tested, ", "its clients' new IDs")
+	s.Says("rotate plan --root", "1 tested, ")
+	s.Says("trust migrate plan --to new.example", "0 tested, ", "its clients' new IDs")
 
 	t.Log("a probe dials only its own pod")
 	other := annotated("other", "192.0.2.1:443")
-	s.says("status", "program.failing", "192.0.2.1 is not the pod's address")
-	if err := s.api.Client.CoreV1().Pods("default").Delete(t.Context(), other.Name, *metav1.NewDeleteOptions(0)); err != nil {
+	s.Says("status", "program.failing", "192.0.2.1 is not the pod's address")
+	if err := s.API.Client.CoreV1().Pods("default").Delete(t.Context(), other.Name, *metav1.NewDeleteOptions(0)); err != nil {
 		t.Fatal(err)
 	}
 
 	t.Log("behind a sidecar, whatever answers the first handshake is not the program")
 	label := func(labels string) {
-		must(s.api.Client.CoreV1().Pods("default").Patch(t.Context(), web.Name, types.MergePatchType,
+		must(s.API.Client.CoreV1().Pods("default").Patch(t.Context(), web.Name, types.MergePatchType,
 			[]byte(`{"metadata": {"labels": `+labels+`}}`), metav1.PatchOptions{}))
 	}
 	label(`{"chancery.dev/capture": "node"}`)
-	s.svid(web)
-	s.says("rotate plan --root", "0 tested, ", "through the pod's proxy")
+	s.SVID(web)
+	s.Says("rotate plan --root", "0 tested, ", "through the pod's proxy")
 	label(`{"chancery.dev/direct-probes": "` + port + `"}`)
 
 	t.Log("the listener holds the rotation until it has the new root, although its process has been sent that")
-	s.caller.Store(string(web.UID))
+	s.Caller.Store(string(web.UID))
 	source := must(workloadapi.NewX509Source(t.Context(),
-		workloadapi.WithClientOptions(workloadapi.WithAddr("unix://"+s.dir+"/s/a.sock"))))
+		workloadapi.WithClientOptions(workloadapi.WithAddr("unix://"+s.Dir+"/s/a.sock"))))
 	defer source.Close()
-	s.admin("rotate", "start", "--root", "--now")
+	s.Admin("rotate", "start", "--root", "--now")
 	refuses := `refuses the new chain: TLS alert "unknown certificate authority"`
-	s.says("rotate status", "now   distribute", "listener "+l.Addr().String(), "needs action: "+refuses, "finish time is unknown")
-	s.says("why default/web", "waits for listener", refuses)
+	s.Says("rotate status", "now   distribute", "listener "+l.Addr().String(), "needs action: "+refuses, "finish time is unknown")
+	s.Says("why default/web", "waits for listener", refuses)
 	reload()
-	s.says("rotate status", "now   reissue", "still serves a certificate of the old issuer")
+	s.Says("rotate status", "now   reissue", "still serves a certificate of the old issuer")
 	process.Eventually(t, process.Timeout, "the rotation finishes", func() error {
 		reload()
-		if out := s.admin("rotate", "status"); !strings.Contains(out, "`chancery rotate rollback` returns to root") {
+		if out := s.Admin("rotate", "status"); !strings.Contains(out, "`chancery rotate rollback` returns to root") {
 			return errors.New(out)
 		}
 		return nil

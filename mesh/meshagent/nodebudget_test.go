@@ -7,16 +7,17 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/chancery-project/chancery/agent"
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/mesh/meshsync"
 	"github.com/chancery-project/chancery/policy"
 )
 
 func TestOneNamespacesPoliciesCannotFillANodeAgent(t *testing.T) {
-	p := &nodePolicies{node: &node{pool: new(pool)}, budget: newPolicyBudget(), listed: true}
+	p := &nodePolicies{budget: newPolicyBudget(), listed: true}
 	p.workloads = map[string]*subscription{}
 	logger := slog.New(slog.DiscardHandler)
-	p.node.config.Logger = logger
+	p.logger = logger
 	asked := func(uid string) *chanceryv1.PolicyWorkload {
 		all, _ := p.Subscriptions()
 		for _, w := range all {
@@ -31,7 +32,7 @@ func TestOneNamespacesPoliciesCannotFillANodeAgent(t *testing.T) {
 		w := policy.Workload{Namespace: namespace}
 		if p.workloads[uid] == nil {
 			p.budget.add(uid, namespace)
-			p.workloads[uid] = &subscription{key: uid, Rules: NewRules("", w, logger), pod: &pod{uid: uid}}
+			p.workloads[uid] = &subscription{key: uid, Rules: NewRules("", w, logger)}
 		}
 		data, err := (&policy.Set{Generation: 1, Workload: w, Peer: policy.PeerModes{Mode: policy.Permissive}}).Encode()
 		if err != nil {
@@ -63,17 +64,17 @@ func TestOneNamespacesPoliciesCannotFillANodeAgent(t *testing.T) {
 }
 
 func TestPodsBeyondTheLimitDoNotCostTheOthersTheirStream(t *testing.T) {
-	p := &nodePolicies{node: &node{pool: new(pool)}, budget: newPolicyBudget(), listed: true}
+	p := &nodePolicies{budget: newPolicyBudget(), listed: true}
 	p.workloads = map[string]*subscription{}
-	for i := range maxNodePods + 1 {
-		uid := fmt.Sprintf("%04d", maxNodePods-i)
+	for i := range agent.MaxNodePods + 1 {
+		uid := fmt.Sprintf("%04d", agent.MaxNodePods-i)
 		w := policy.Workload{Namespace: "shop", ServiceAccount: "web"}
 		p.budget.add(uid, w.Namespace)
-		p.workloads[uid] = &subscription{key: uid, Rules: NewRules("", w, slog.New(slog.DiscardHandler)), pod: &pod{uid: uid}, order: uint64(i)}
+		p.workloads[uid] = &subscription{key: uid, Rules: NewRules("", w, slog.New(slog.DiscardHandler)), order: uint64(i)}
 	}
 	asksForNewest := func() bool {
 		all, _ := p.Subscriptions()
-		if err := meshsync.CheckWorkloads(all); err != nil || len(all) != maxNodePods {
+		if err := meshsync.CheckWorkloads(all); err != nil || len(all) != agent.MaxNodePods {
 			t.Fatalf("%d subscriptions: %v", len(all), err)
 		}
 		return slices.ContainsFunc(all, func(w *chanceryv1.PolicyWorkload) bool { return w.GetPodUid() == "0000" })

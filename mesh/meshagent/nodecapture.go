@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net"
 	"path/filepath"
 	"sync"
@@ -11,6 +12,7 @@ import (
 
 	"google.golang.org/grpc/peer"
 
+	"github.com/chancery-project/chancery/agent"
 	"github.com/chancery-project/chancery/internal/limits"
 	"github.com/chancery-project/chancery/mesh/capture"
 	"github.com/chancery-project/chancery/sds/socket"
@@ -22,19 +24,31 @@ import (
 // captureBurst is how many requests a pod can pass to the installer at once. After that it gets one a second.
 const captureBurst = 3
 
-// serveCapture relays the capture requests of injected pods to the installer, until ctx is canceled.
-func (n *node) serveCapture(ctx context.Context) error {
-	s := n.settings
-	if s.Node.CaptureInstaller == "" {
-		return nil
+// captureRelay passes the capture requests of injected pods to the installer.
+type captureRelay struct {
+	node         agent.Node
+	socket, lock string // on which pods ask
+	installer    string // the installer's socket
+	rate         *limits.Rate[string]
+	logger       *slog.Logger
+}
+
+func newCaptureRelay(host agent.Host) *captureRelay {
+	s := host.Settings
+	return &captureRelay{
+		node: host.Node, socket: filepath.Join(filepath.Dir(s.Socket), capture.SocketName),
+		lock: filepath.Join(s.Node.StateDir, "capture.lock"), installer: s.Node.CaptureInstaller,
+		rate: limits.NewRate[string](time.Second, captureBurst), logger: host.Logger,
 	}
-	l, err := socket.ListenWithLock(filepath.Join(filepath.Dir(s.Socket), capture.SocketName),
-		filepath.Join(s.Node.StateDir, "capture.lock"))
+}
+
+// run serves until ctx is canceled.
+func (r *captureRelay) run(ctx context.Context) error {
+	l, err := socket.ListenWithLock(r.socket, r.lock)
 	if err != nil {
 		return fmt.Errorf("serving capture requests: %w", err)
 	}
-	credentials := socket.Credentials{Limit: socket.NewLimit(), Pods: n.conns}
-	rate := limits.NewRate[string](time.Second, captureBurst)
+	credentials := socket.Credentials{Limit: socket.NewLimit(), Pods: r.node.Connections()}
 	var requests sync.WaitGroup
 	defer requests.Wait()
 	capture.Accept(ctx, socket.Bounded(l), func(conn net.Conn) {
@@ -46,28 +60,28 @@ func (n *node) serveCapture(ctx context.Context) error {
 		requests.Go(func() {
 			defer counted.Close()
 			defer context.AfterFunc(ctx, func() { counted.Close() })()
-			n.relayCapture(ctx, limits.Unwrap(conn).(*net.UnixConn), info.(socket.Info).Peer, rate)
+			r.relay(ctx, limits.Unwrap(conn).(*net.UnixConn), info.(socket.Info).Peer)
 		})
 	})
 	return nil
 }
 
-// relayCapture passes one request to the installer, if its pod has the injection's label and is within its rate.
-func (n *node) relayCapture(ctx context.Context, conn *net.UnixConn, from socket.Peer, rate *limits.Rate[string]) {
-	log := limits.Logger(n.config.Logger, from.Caller()).With("caller", from.Caller())
-	err := capture.Relay(ctx, conn, n.settings.Node.CaptureInstaller, func() error {
-		p, err := n.podOf(ctx, from)
+// relay passes one request to the installer, if its pod has the injection's label and is within its rate.
+func (r *captureRelay) relay(ctx context.Context, conn *net.UnixConn, from socket.Peer) {
+	log := limits.Logger(r.logger, from.Caller()).With("caller", from.Caller())
+	err := capture.Relay(ctx, conn, r.installer, func() error {
+		p, err := r.node.PodOf(ctx, from)
 		if err != nil {
 			return err
 		}
-		spec := p.spec.Load()
-		log = log.With("pod", spec.Namespace+"/"+spec.Name)
+		pod := p.Info()
+		log = log.With("pod", pod.Namespace+"/"+pod.Name)
 		// In any other pod, the rules could divert traffic around another mesh's proxy.
-		if spec.Labels[capture.Label] != capture.ByNode {
+		if pod.Labels[capture.Label] != capture.ByNode {
 			return capture.Refuse(fmt.Sprintf("the pod lacks the label %s=%s, which injection adds; recreate the pod",
 				capture.Label, capture.ByNode))
 		}
-		if _, ok := rate.Allow(p.uid); !ok {
+		if _, ok := r.rate.Allow(pod.UID); !ok {
 			return errors.New("the pod sends too many capture requests")
 		}
 		return nil
@@ -79,9 +93,14 @@ func (n *node) relayCapture(ctx context.Context, conn *net.UnixConn, from socket
 	}
 }
 
-// guardWaypoint has the installer admit only ztunnel to a waypoint. ctx is the context of the waypoint's ADS stream.
-func (s *Settings) guardWaypoint(ctx context.Context) error {
-	if s.Node == nil || s.Node.CaptureInstaller == "" {
+// waypointGuard protects waypoints through the installer.
+type waypointGuard struct {
+	installer string // its socket; empty if the agent has none
+}
+
+// install has the installer admit only ztunnel to a waypoint. ctx is the context of the waypoint's ADS stream.
+func (g waypointGuard) install(ctx context.Context) error {
+	if g.installer == "" {
 		return capture.Refuse("its agent has no capture installer, which the chart adds with mesh.injection")
 	}
 	caller, _ := peer.FromContext(ctx) // the stream was attested, so it has a peer with a socket.Info
@@ -90,5 +109,5 @@ func (s *Settings) guardWaypoint(ctx context.Context) error {
 	if !ok {
 		return capture.Refuse("its connection to the agent is no Unix socket")
 	}
-	return capture.GuardWaypoint(ctx, conn, s.Node.CaptureInstaller)
+	return capture.GuardWaypoint(ctx, conn, g.installer)
 }

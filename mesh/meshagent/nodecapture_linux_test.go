@@ -6,33 +6,56 @@ import (
 	"io"
 	"log/slog"
 	"net"
+	"path/filepath"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
 
+	"github.com/chancery-project/chancery/agent"
 	"github.com/chancery-project/chancery/mesh/capture"
 	"github.com/chancery-project/chancery/sds/socket"
 	"github.com/chancery-project/chancery/test/process"
 )
 
+// labeledPods is an agent.Node whose pods have the capture label with these values, by UID.
+type labeledPods struct {
+	agent.Node
+	conns *socket.Pods
+	modes map[string]string
+}
+
+func (n labeledPods) Connections() *socket.Pods { return n.conns }
+
+func (n labeledPods) PodOf(_ context.Context, peer socket.Peer) (agent.Pod, error) {
+	labels := map[string]string{capture.Label: n.modes[peer.PodUID]}
+	return fixedPod{info: agent.PodInfo{UID: peer.PodUID, Labels: labels}}, peer.PodError
+}
+
+type fixedPod struct {
+	agent.Pod
+	info agent.PodInfo
+}
+
+func (p fixedPod) Info() agent.PodInfo { return p.info }
+
 func TestOnlyInjectedPodsReachTheInstaller(t *testing.T) {
-	dir := t.TempDir()
-	s := must(parseConfig([]byte(`{server: "localhost:1", serverRoots: r, trustDomain: td, tokenFile: t, socket: s/a,
-  node: {stateDir: ., captureInstaller: i}}`), dir+"/agent.yaml"))
-	var caller atomic.Value
-	n := &node{pool: new(pool), pods: map[string]*pod{}, conns: &socket.Pods{Of: func(socket.Peer) (string, error) {
-		if uid := caller.Load().(string); uid != "" {
-			return uid, nil
-		}
-		return "", errors.New("not in a pod")
-	}}}
-	n.settings = s
-	n.config.Logger = slog.New(slog.DiscardHandler)
-	for uid, mode := range map[string]string{"injected": capture.ByNode, "privileged": capture.ByPod, "plain": ""} {
-		n.pods[uid] = &pod{uid: uid}
-		n.pods[uid].spec.Store(&podSpec{Labels: map[string]string{capture.Label: mode}})
+	s, file, err := load(t, `{server: "localhost:1", serverRoots: r, trustDomain: td, tokenFile: t, socket: s/a,
+  node: {stateDir: ., captureInstaller: i}}`)
+	if err != nil {
+		t.Fatal(err)
 	}
+	dir := filepath.Dir(file)
+	var caller atomic.Value
+	relay := newCaptureRelay(agent.Host{Settings: s, Logger: slog.New(slog.DiscardHandler), Node: labeledPods{
+		modes: map[string]string{"injected": capture.ByNode, "privileged": capture.ByPod, "plain": ""},
+		conns: &socket.Pods{Of: func(socket.Peer) (string, error) {
+			if uid := caller.Load().(string); uid != "" {
+				return uid, nil
+			}
+			return "", errors.New("not in a pod")
+		}},
+	}})
 	var servers sync.WaitGroup
 	t.Cleanup(servers.Wait)
 	var installed atomic.Int32
@@ -46,7 +69,7 @@ func TestOnlyInjectedPodsReachTheInstaller(t *testing.T) {
 		})
 	})
 	servers.Go(func() {
-		if err := n.serveCapture(t.Context()); err != nil {
+		if err := relay.run(t.Context()); err != nil {
 			t.Error(err)
 		}
 	})
@@ -72,8 +95,8 @@ func TestOnlyInjectedPodsReachTheInstaller(t *testing.T) {
 }
 
 func TestPodsCannotMountTheInstallersSocket(t *testing.T) {
-	_, err := parseConfig([]byte(`{server: "localhost:1", serverRoots: r, trustDomain: td, tokenFile: t, socket: s/a,
-  node: {captureInstaller: s/i}}`), "/etc/agent.yaml")
+	_, _, err := load(t, `{server: "localhost:1", serverRoots: r, trustDomain: td, tokenFile: t, socket: s/a,
+  node: {captureInstaller: s/i}}`)
 	if err == nil || !strings.Contains(err.Error(), "which pods mount") {
 		t.Errorf("got %v", err)
 	}

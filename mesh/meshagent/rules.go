@@ -9,15 +9,17 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/closures"
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/mesh/ads"
 	"github.com/chancery-project/chancery/mesh/ecds"
 	"github.com/chancery-project/chancery/mesh/extauthz"
+	"github.com/chancery-project/chancery/mesh/handshakes"
 	"github.com/chancery-project/chancery/mesh/meshsync/meshclient"
 	"github.com/chancery-project/chancery/policy"
-	"github.com/chancery-project/chancery/sds"
 	"github.com/chancery-project/chancery/sds/socket"
 )
 
@@ -62,20 +64,12 @@ type RulesConfig struct {
 	Logger  *slog.Logger
 	Metrics prometheus.Registerer
 
-	programs *programs         // optional
-	closures *closures.Tracker // optional
-}
-
-// rulesConfig returns what all modes share.
-func (s *Settings) rulesConfig(c IdentityConfig, reg prometheus.Registerer) RulesConfig {
-	return RulesConfig{
-		Explain: s.DenialsNamePolicies, Logger: c.Logger, Metrics: reg, programs: c.programs,
-		closures: c.Client.Closures,
-	}
+	handshake func(socket.Peer, handshakes.Handshake) // optional
+	closures  *closures.Tracker                       // optional
 }
 
 // ruleServices returns the ECDS and ext_authz services.
-func ruleServices(source rulesSource, c RulesConfig) ([]sds.Service, error) {
+func ruleServices(source rulesSource, c RulesConfig) ([]ads.Service, error) {
 	of := func(p socket.Peer) (*ecds.Workload, error) {
 		r, err := source.rulesOf(p)
 		if err != nil {
@@ -85,7 +79,7 @@ func ruleServices(source rulesSource, c RulesConfig) ([]sds.Service, error) {
 	}
 	filters, err := ecds.New(ecds.Config{
 		Attest: func(_ context.Context, p socket.Peer) (*ecds.Workload, error) { return of(p) }, Logger: c.Logger,
-		Metrics: c.Metrics, Handshake: c.programs.recordHandshake, Closures: c.closures,
+		Metrics: c.Metrics, Handshake: c.handshake, Closures: c.closures,
 	})
 	if err != nil {
 		return nil, err
@@ -100,7 +94,7 @@ func ruleServices(source rulesSource, c RulesConfig) ([]sds.Service, error) {
 		},
 		Explain: c.Explain, Logger: c.Logger, Metrics: c.Metrics,
 	})
-	return []sds.Service{filters, checks}, nil
+	return []ads.Service{filters, checks}, nil
 }
 
 // Ready returns nil once the workload's policies are known.
@@ -176,7 +170,6 @@ func RuleCollectors(all func() []*Rules) []prometheus.Collector {
 			func(s meshclient.PolicyStatus) int { return len(s.State.Rejections) }),
 	}
 }
-
 
 func (r *Rules) describe() *adminv1.AgentPolicies {
 	asked, _ := r.Table.Subscriptions()

@@ -2,12 +2,13 @@ package meshagent
 
 import (
 	"cmp"
-	"fmt"
 	"io"
 	"os"
 	"path/filepath"
 
+	"github.com/chancery-project/chancery/agent/csi"
 	"github.com/chancery-project/chancery/internal/sys"
+	"github.com/chancery-project/chancery/kube/volumes"
 	"github.com/chancery-project/chancery/mesh/capture"
 	"github.com/chancery-project/chancery/mesh/inject/gate"
 )
@@ -82,7 +83,6 @@ func publishProxyState(target csi.Target) error {
 	}
 	return gate.CloseAbandoned(target.Path)
 }
-
 
 // isMounted reports whether a volume of an injected proxy is in place. Neither kind is ever empty.
 func isMounted(target csi.Target) bool {

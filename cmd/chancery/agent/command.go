@@ -72,9 +72,11 @@ func (o *options) settings(given func(flag string) bool, extensions []agent.Exte
 	case given("config") || !slices.ContainsFunc([]string{"join", "join-file", "state-dir"}, given):
 		return agent.Load(o.file, extensions)
 	}
-	return agent.FromConfig(agent.Config{
-		Machine: &agent.MachineConfig{StateDir: o.stateDir}, Socket: o.socket, Metrics: o.metrics,
-	}, extensions)
+	c := agent.NewConfig(extensions)
+	c.Machine = &agent.MachineConfig{StateDir: o.stateDir}
+	c.Socket = o.socket
+	c.Metrics = o.metrics
+	return agent.FromConfig(*c)
 }
 
 func (o *options) joinToken() (string, error) {

@@ -14,13 +14,13 @@ import (
 
 func lags(name string, exited bool) *chanceryv1.ReportedConsumer {
 	return &chanceryv1.ReportedConsumer{
-		Id: name, Name: name, Generation: 1, Issuers: [][]byte{unhex(i1)}, Exited: exited, Connected: !exited,
+		Id: name, Name: name, Generation: 1, Issuers: [][]byte{unhex(oldIssuer)}, Exited: exited, Connected: !exited,
 	}
 }
 
 // followed is the report of an agent that has followed a rotation without these consumers.
 func followed(all ...*chanceryv1.ReportedConsumer) *chanceryv1.ConsumersState {
-	m := state(1, 1, i1, i2)
+	m := reportOf(testAgent{number: 1, generation: 1}, oldIssuer, newIssuer)
 	m.OwnGeneration = new(uint64(2))
 	m.Held[1].Own = new(chanceryv1.OwnSVIDs)
 	m.Details = all
@@ -46,39 +46,39 @@ func TestSkippingExitedProgramsSkipsNobodyElse(t *testing.T) {
 		}, 1},
 	} {
 		for _, goal := range []document.Goal{trustNewBundle, leaveOldIssuer} {
-			inWorld(t, func(w *world) {
+			withReplicas(t, func(w *replicaSet) {
 				r := w.start("a")
 				m := followed(lags("job", true))
 				c.change(m)
-				r.report(r.open(1), m)
+				r.report(r.openAgent(1), m)
 				r.SetSkips([]wait.Skip{wait.Exited})
 				r.acknowledge(5, goal)
 				sleep(15 * time.Second)
-				r.expect(name, c.behind, 0)
+				r.expect(name, consumerCounts{behind: c.behind, settled: 0})
 				r.SetSkips(nil)
 				r.acknowledge(9, goal)
 				sleep(15 * time.Second)
-				r.expect(name+", in the next rotation", 1, 0)
+				r.expect(name+", in the next rotation", consumerCounts{behind: 1, settled: 0})
 			})
 		}
 	}
 }
 
 func TestEachOfferedSkipEndsOneWait(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withReplicas(t, func(w *replicaSet) {
 		r := w.start("a")
-		r.report(r.open(1), followed(lags("envoy", false), lags("nginx", false), lags("job", true)))
-		r.ToClient(pod(2), leaf(i1, 1, time.Hour))
+		r.report(r.openAgent(1), followed(lags("envoy", false), lags("nginx", false), lags("job", true)))
+		r.Recorder.ToClient(pod(2), leaf(oldIssuer, 1, time.Hour))
 		for i, o := range []evidence.Origin{
 			{Machine: "vm1"}, {Machine: "vm2"}, {Cluster: "east", Node: "x", NodeAgent: true},
 			{Cluster: "west", Node: "x", NodeAgent: true}, {Cluster: "a; b", Node: "x", NodeAgent: true},
 		} {
-			r.ToAgentFrom(nameOf(i+3), agentID(i+3), nil, o, leaf(i1, 1, time.Hour))
+			r.Recorder.ToAgentFrom(identityOf(i+3), agentID(i+3), nil, o, leaf(oldIssuer, 1, time.Hour))
 		}
 		r.acknowledge(5, trustNewBundle)
 		var skips []wait.Skip
 		for left := 9; left > 0; left-- {
-			all, _ := r.Laggards(time.Now(), 100)
+			all, _ := r.Lagging.Laggards(time.Now(), 100)
 			if len(all) != left || !all[0].Course().Skip.Valid() {
 				t.Fatalf("after %q, want %d waits with commands: %v", skips, left, all)
 			}
@@ -86,21 +86,21 @@ func TestEachOfferedSkipEndsOneWait(t *testing.T) {
 			r.SetSkips(skips)
 		}
 		sleep(25 * time.Second)
-		r.expect("all are skipped", 0, 0)
+		r.expect("all are skipped", consumerCounts{behind: 0, settled: 0})
 	})
 }
 
 func TestAnAgentThatReconnectsIsNotForeseenToExpire(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withReplicas(t, func(w *replicaSet) {
 		r := w.start("a")
-		s := r.open(1)
-		r.report(s, state(1, 1, i1))
+		s := r.openAgent(1)
+		r.report(s, reportOf(testAgent{number: 1, generation: 1}, oldIssuer))
 		r.acknowledge(5, trustNewBundle)
 		s.Close()
 		for _, want := range []string{wait.ByAgent, wait.ByExpiry} {
 			sleep(2 * time.Second)
-			later, _ := r.Foresee(time.Now(), 100, true)
-			now, _ := r.Laggards(time.Now(), 100)
+			later, _ := r.Lagging.Foresee(time.Now(), 100, true)
+			now, _ := r.Lagging.Laggards(time.Now(), 100)
 			if len(later) != 1 || len(now) != 1 || later[0].Course().Ends != want || now[0].Course().Ends != want {
 				t.Errorf("the plan waits for %v, and the phase for %v; want both to end by %s", later, now, want)
 			}
@@ -109,7 +109,7 @@ func TestAnAgentThatReconnectsIsNotForeseenToExpire(t *testing.T) {
 }
 
 func TestOnlyLastingStatesAreForeseen(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withReplicas(t, func(w *replicaSet) {
 		r := w.start("a")
 		m := followed(lags("arriving", false), lags("leaving", false), lags("failing", false), lags("job", true))
 		for i, d := range m.Details {
@@ -118,19 +118,19 @@ func TestOnlyLastingStatesAreForeseen(t *testing.T) {
 		}
 		m.Details[1].Connected = false
 		m.Programs = []*chanceryv1.ReportedProgram{{Name: "failing", Failure: "reload", Stuck: true}}
-		r.report(r.open(1), m)
+		r.report(r.openAgent(1), m)
 		courses := func(all []evidence.Laggard) (out []string) {
 			for _, l := range all {
 				out = append(out, l.Process+"="+l.Course().Ends)
 			}
 			return out
 		}
-		later, whole := r.Foresee(time.Now(), 100, true)
+		later, whole := r.Lagging.Foresee(time.Now(), 100, true)
 		if got := courses(later); !whole || !slices.Equal(got, []string{"=agent", "failing=", "job=expiry"}) {
 			t.Errorf("a plan waits for %q", got)
 		}
 		r.acknowledge(5, trustNewBundle)
-		now, _ := r.Laggards(time.Now(), 100)
+		now, _ := r.Lagging.Laggards(time.Now(), 100)
 		if got := courses(now); !slices.Equal(got, []string{"arriving=at once", "failing=", "leaving=at once", "job=expiry"}) {
 			t.Errorf("the phase waits for %q", got)
 		}
@@ -159,26 +159,26 @@ func TestSkippingAnIdentitySkipsOnlyItsDisconnectedConsumers(t *testing.T) {
 		"a misleading name": {func(c *chanceryv1.ReportedConsumer) { c.Workload = "x as /job as /web" }, 1},
 	} {
 		for _, goal := range []document.Goal{trustNewBundle, leaveOldIssuer} {
-			inWorld(t, func(w *world) {
+			withReplicas(t, func(w *replicaSet) {
 				r := w.start("a")
 				m := followed(wrote("first", "/job"), wrote("second", "/job"))
 				c.change(m.Details[1])
-				r.report(r.open(1), m)
+				r.report(r.openAgent(1), m)
 				r.SetSkips([]wait.Skip{wait.Identity("/job")})
 				r.acknowledge(5, goal)
 				sleep(15 * time.Second)
-				r.expect(name, c.behind, 0)
+				r.expect(name, consumerCounts{behind: c.behind, settled: 0})
 			})
 		}
 	}
 }
 
 func TestAnIdentityIsOfferedOnlyForSeveralConsumers(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withReplicas(t, func(w *replicaSet) {
 		r := w.start("a")
-		r.report(r.open(1), followed(wrote("a", "/job"), wrote("b", "/job"), wrote("c", "/web")))
+		r.report(r.openAgent(1), followed(wrote("a", "/job"), wrote("b", "/job"), wrote("c", "/web")))
 		r.acknowledge(5, trustNewBundle)
-		all, _ := r.Laggards(time.Now(), 100)
+		all, _ := r.Lagging.Laggards(time.Now(), 100)
 		if len(all) != 3 || all[0].Course().Skip != "id /job" || strings.HasPrefix(string(all[2].Course().Skip), "id ") {
 			t.Errorf("got %v", all)
 		}
@@ -187,17 +187,17 @@ func TestAnIdentityIsOfferedOnlyForSeveralConsumers(t *testing.T) {
 
 func TestAProxyWithOneDomainsRootsGetsNoSkipInAMigration(t *testing.T) {
 	for _, migrating := range []bool{false, true} {
-		inWorld(t, func(w *world) {
+		withReplicas(t, func(w *replicaSet) {
 			r := w.start("a")
 			m := followed(lags("by name", false), lags("ROOTCA", false))
 			m.Details[0].OneDomain = true
 			m.Details[0].Narrowed = migrating
-			r.report(r.open(1), m)
-			if all := r.OneDomain(10); len(all) != 1 || all[0].Process != "by name" {
+			r.report(r.openAgent(1), m)
+			if all := r.Programs.OneDomain(10); len(all) != 1 || all[0].Process != "by name" {
 				t.Errorf("a plan names %v", all)
 			}
 			r.acknowledge(5, trustNewBundle)
-			all, _ := r.Laggards(time.Now(), 100)
+			all, _ := r.Lagging.Laggards(time.Now(), 100)
 			for _, l := range all {
 				isCertain := migrating && l.Process == "by name"
 				if c := l.Course(); c.Skip.Valid() == isCertain || (c.Remedy != "") != isCertain {
@@ -209,9 +209,9 @@ func TestAProxyWithOneDomainsRootsGetsNoSkipInAMigration(t *testing.T) {
 }
 
 func TestAConsumerIsDueFromItsAgentsRenewal(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withReplicas(t, func(w *replicaSet) {
 		r := w.start("a")
-		s := r.open(1)
+		s := r.openAgent(1)
 		before := followed(lags("nginx", false))
 		before.Held[0].Own = new(chanceryv1.OwnSVIDs)
 		r.report(s, before)
@@ -220,7 +220,7 @@ func TestAConsumerIsDueFromItsAgentsRenewal(t *testing.T) {
 		renewed := time.Now()
 		for range 2 { // a later report does not move that time
 			r.report(s, followed(lags("nginx", false)))
-			all, _ := r.Laggards(time.Now(), 100)
+			all, _ := r.Lagging.Laggards(time.Now(), 100)
 			if len(all) != 1 || !slices.EqualFunc(all[0].Course().Renewals, []time.Time{renewed}, time.Time.Equal) {
 				t.Fatalf("got %v, which renews at %v; want %v", all, all[0].Course().Renewals, renewed)
 			}

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/agent/jwtsvid"
+	"github.com/chancery-project/chancery/ca/closures"
 	"github.com/chancery-project/chancery/rotate"
 	"github.com/chancery-project/chancery/sds/consumers"
 	"github.com/chancery-project/chancery/sync/client"
@@ -83,6 +84,9 @@ func NewIdentityManager(c IdentityConfig) *IdentityManager {
 
 // init builds the manager in place, because a client may refer to it. It serves JWT-SVIDs until ctx is canceled.
 func (k *IdentityManager) init(ctx context.Context, c IdentityConfig, r *requester) {
+	if c.Client.Closures == nil { // the manager then knows of no revoked identity
+		c.Client.Closures = new(closures.Tracker)
+	}
 	*k = IdentityManager{
 		Rotator: rotate.NewRotator(rotate.RotatorConfig{
 			ID: r.id, Logger: c.Logger, KeyType: r.firstKeyType(), Issue: k.issue, Observe: k.afterRenewal,

@@ -245,7 +245,7 @@ func (p *pool) readyFor(kind string) error {
 	return nil
 }
 
-func (p *pool) checkpoints() string { return strings.Join(p.client.Checkpoints(), "\n") }
+func (p *pool) checkpoints() string { return strings.Join(p.client.Witness.Checkpoints(), "\n") }
 
 func (p *pool) listError() string {
 	p.mu.Lock()

@@ -49,8 +49,8 @@ type remoteServer struct {
 	t *testing.T
 }
 
-func startRemote(t *testing.T, more string) remoteServer {
-	srv, stop := started(t, people+more)
+func startRemote(t *testing.T, more string, extensions ...Extension) remoteServer {
+	srv, stop := started(t, people+more, extensions...)
 	t.Cleanup(stop)
 	s := remoteServer{srv, t}
 	s.await("revocations are loaded", func() bool {

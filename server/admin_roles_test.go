@@ -2,20 +2,15 @@ package server
 
 import (
 	"fmt"
-	"slices"
 	"strings"
 	"testing"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
-	"google.golang.org/protobuf/reflect/protoreflect"
-	"google.golang.org/protobuf/reflect/protoregistry"
 
 	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/api/roles"
 	"github.com/chancery-project/chancery/ca"
-	"github.com/chancery-project/chancery/server/adminapi/scope"
 )
 
 const mintKey = "scopes[].mint"

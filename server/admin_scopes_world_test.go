@@ -4,8 +4,6 @@ import (
 	"crypto/x509"
 	"fmt"
 	"math/rand/v2"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -124,7 +122,6 @@ func startTeams(t *testing.T) *teamWorld {
 	}
 	return w
 }
-
 
 // populate stores the entries, and puts back those that a test has removed.
 func (w *teamWorld) populate() {

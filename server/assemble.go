@@ -138,7 +138,7 @@ func (s *Server) assembleRotation() *migrationChecks {
 // of its clusters.
 func (s *Server) otherCANotes(compromised bool) []string {
 	return slices.Concat(s.distributor.Siblings().RotationNotes(), s.federation.RotationNotes(compromised),
-		s.downstream.RotationNotes(compromised))
+		s.downstream.Monitor.RotationNotes(compromised))
 }
 
 // assembleInspection opens the services with which admins examine agents, pods, machines and their certificates.

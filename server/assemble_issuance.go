@@ -34,7 +34,8 @@ func (s *Server) assembleIssuance(byName map[string]csr.ClusterConfig) (more []*
 	}
 	if c.signing != nil {
 		s.signer, err = c.signing.Open(signer.Env{
-			Domain: state.domain, Authority: state.authority.Signing, Profile: c.profile, Clusters: byName, Log: state.log,
+			Domain: state.domain, Authority: leadingSigner{state.authority.Signing, state.authority.IsLeader},
+			Profile: c.profile, Clusters: byName, Log: state.log,
 			Sampler: s.sampler, Agents: d.Agents(), Revocations: d, Logger: state.logger, Metrics: state.registry,
 			DerivesNames: state.derivesNames, PodWatch: clusters.PodWatches(s.clusters),
 		})
@@ -57,6 +58,15 @@ func (s *Server) assembleIssuance(byName map[string]csr.ClusterConfig) (more []*
 	}
 	return append(more, s.services.Issuance...), nil
 }
+
+// leadingSigner is the authority as the signer of Kubernetes requests uses it.
+type leadingSigner struct {
+	*authority.Signing
+	isLeader func() bool
+}
+
+// IsLeader reports whether this replica is the leader.
+func (s leadingSigner) IsLeader() bool { return s.isLeader() }
 
 // connectReadiness gives the readiness check the components on which issuance depends.
 func (s *Server) connectReadiness(issuance *csr.Server) {

@@ -27,7 +27,7 @@ func (s *Server) checks() (all []health.Check) {
 			return health.Warn("naming.conflict", "secure naming", "differs between clusters", s.naming.Conflicts()...)
 		})
 	}
-	add(s.downstream.Problems, s.follower.Problems,
+	add(s.downstream.Monitor.Problems, s.follower.Problems,
 		func() []health.Finding { return podIDProblems(s.podIDs) },
 		s.replicas.Problems, s.lag.problems,
 		func() []health.Finding { return clockProblems(state) },

@@ -1,5 +1,23 @@
 package server
 
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"google.golang.org/grpc"
+
+	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/health"
+	"github.com/chancery-project/chancery/internal/config"
+	"github.com/chancery-project/chancery/server/adminapi/scope"
+)
+
 // testExtension has the key `layer`. With it, the extension adds something at each step.
 type testExtension struct{}
 

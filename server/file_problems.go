@@ -14,7 +14,7 @@ func fileProblems(
 	for _, list := range extensions {
 		others = append(others, list()...)
 	}
-	invalid := invalidFiles(machines.BrokenMethods(), others, s.settings.Parent)
+	invalid := invalidFiles(machines.Methods.Broken(), others, s.settings.Parent)
 	if err := s.authority.SavedKeys.Err(); err != nil {
 		invalid = append(invalid,
 			InvalidFile{s.settings.Storage.SavedKeys(), "cannot be updated, so a restart may need valid issuer files", err})

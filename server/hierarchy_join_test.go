@@ -29,7 +29,7 @@ import (
 const joinTokenTTL = 2 * time.Minute
 
 func (s *testCA) tryAdd(name string, replace bool) (*adminv1.AddDownstreamResponse, error) {
-	return s.servers[0].downstream.Add(s.T.Context(), "test", &adminv1.AddDownstreamRequest{
+	return s.servers[0].downstream.Commands.Add(s.T.Context(), "test", &adminv1.AddDownstreamRequest{
 		Name: name, Replace: replace, TokenLifetime: durationpb.New(joinTokenTTL), IssuerLifetime: durationpb.New(day),
 	})
 }
@@ -123,7 +123,7 @@ func TestAJoinTokenAdmitsOneCA(t *testing.T) {
 		other := parent.install("east-2nd", 1, added)
 		pin := added.GetPin()
 		call := func(s *testCA, name, pin string) error {
-			_, err := service.Authenticate(t.Context(), must(s.signedTokens(name, pin)(t.Context())))
+			_, err := service.Joined.Authenticate(t.Context(), must(s.signedTokens(name, pin)(t.Context())))
 			return err
 		}
 		checkRefusal(t, call(east, "east", pin), csr.ReasonJoinToken)
@@ -139,7 +139,7 @@ func TestAJoinTokenAdmitsOneCA(t *testing.T) {
 		otherToken := must(other.signedTokens("east", pin)(t.Context()))
 		wrongSignature := token[:strings.LastIndex(token, ".")] + otherToken[strings.LastIndex(otherToken, "."):]
 		for _, bad := range []string{"", added.GetJoinToken(), token[:len(token)/2], wrongSignature} {
-			_, err := service.Authenticate(t.Context(), bad)
+			_, err := service.Joined.Authenticate(t.Context(), bad)
 			checkRefusal(t, err, csr.ReasonTokenMalformed)
 		}
 
@@ -152,13 +152,13 @@ func TestAJoinTokenAdmitsOneCA(t *testing.T) {
 		other.putJoinToken(parent.add("west", false).GetJoinToken())
 		time.Sleep(6 * time.Minute)
 		checkRefusal(t, call(other, "west", pin), "join token of cluster west expired")
-		_, err = service.Authenticate(t.Context(), token)
+		_, err = service.Joined.Authenticate(t.Context(), token)
 		checkRefusal(t, err, "clock")
 
 		other.putJoinToken(parent.add("west", false).GetJoinToken())
-		must(service.Forget(t.Context(), "test", "west"))
+		must(service.Commands.Forget(t.Context(), "test", "west"))
 		checkRefusal(t, call(other, "west", pin), "forgotten")
-		must(service.Allow(t.Context(), "test", "west"))
+		must(service.Commands.Allow(t.Context(), "test", "west"))
 		checkRefusal(t, call(other, "west", pin), "was not added")
 
 		other.putJoinToken("eyJhbGciOi.secret")
@@ -178,9 +178,9 @@ func TestAJoinedClusterIsForgottenAllowedAndReplaced(t *testing.T) {
 		east := parent.install("east", 1, added)
 		east.run()
 		east.Within(time.Minute, east.isCurrent)
-		must(service.Forget(t.Context(), "test", "east"))
+		must(service.Commands.Forget(t.Context(), "test", "east"))
 		east.Within(2*time.Minute, east.reports("parent.unfollowed", "forgotten"))
-		must(service.Allow(t.Context(), "test", "east"))
+		must(service.Commands.Allow(t.Context(), "test", "east"))
 		east.Within(time.Minute, east.isCurrent)
 
 		reinstalled := parent.install("east-2nd", 1, added)

@@ -17,24 +17,24 @@ import (
 )
 
 // started starts a server with extra config lines and waits until it is ready. It runs until stop is called.
-func started(t *testing.T, more string) (srv *Server, stop func()) {
+func started(t *testing.T, more string, extensions ...Extension) (srv *Server, stop func()) {
 	t.Helper()
-	return startedOn(t, "{sqlite: state.db}", more)
+	return startedOn(t, "{sqlite: state.db}", more, extensions...)
 }
 
 // startedOn is like started, with the given state config.
-func startedOn(t *testing.T, state, more string) (srv *Server, stop func()) {
+func startedOn(t *testing.T, state, more string, extensions ...Extension) (srv *Server, stop func()) {
 	t.Helper()
-	srv = openedOn(t, state, more)
+	srv = openedOn(t, state, more, extensions...)
 	return srv, runUntilReady(t, srv)
 }
 
 // openedOn initializes a CA and opens its server, without starting any background work.
-func openedOn(t *testing.T, state, more string) (srv *Server) {
+func openedOn(t *testing.T, state, more string, extensions ...Extension) (srv *Server) {
 	t.Helper()
 	dir := t.TempDir()
 	text := strings.Replace(minimal, "{sqlite: state/state.db}", state, 1) + "listen: 127.0.0.1:0\nmetrics: 127.0.0.1:0\n" + more
-	s, err := parseConfig([]byte(text), filepath.Join(dir, "server.yaml"), nil)
+	s, err := parseConfig([]byte(text), filepath.Join(dir, "server.yaml"), extensions)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -29,7 +29,7 @@ func openMachines(s *replicaState, d *distribute.Distributor, listen func() net.
 
 // machineProblems reports the machines that this replica refuses because a restore has lost them.
 func machineProblems(machines *machine.Registry) []health.Finding {
-	why := machines.Unknown()
+	why := machines.Dropped.Describe()
 	if why == "" {
 		return nil
 	}

@@ -22,7 +22,7 @@ func (s *Server) components() []Component {
 		// Rotation.
 		s.rotation.Run, s.bundleKeys.Run, s.jwt.Run,
 		// Roots and CRLs, for agents and for other CAs.
-		s.distributor.Run, s.federation.Run, s.following.Run, s.downstream.Run, s.follower.Run,
+		s.distributor.Run, s.federation.Run, s.following.Run, s.downstream.Recorder.Run, s.follower.Run,
 		// Issuance.
 		s.machines.Run, s.names.Run, s.podIDs.Run, s.sampler.Run,
 		// Health and administration.

@@ -7,12 +7,15 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"net"
 	"os"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/metadata"
 
 	"github.com/chancery-project/chancery/admin/status"
@@ -232,7 +235,7 @@ type recordedMesh struct {
 }
 
 func (recordedMesh) NewConfig() ExtensionConfig { return new(recordedMesh) }
-func (recordedMesh) Paths() []*string          { return nil }
+func (recordedMesh) Paths() []*string           { return nil }
 
 func (recordedMesh) Parse(ParseEnv, *Needs) (ExtensionSettings, error) { return nil, nil }
 

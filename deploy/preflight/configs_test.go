@@ -8,8 +8,10 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/chancery-project/chancery/agent"
 	"github.com/chancery-project/chancery/deploy/bootstrap"
 	"github.com/chancery-project/chancery/kube/dependents"
+	"github.com/chancery-project/chancery/mesh/meshagent"
 	"github.com/chancery-project/chancery/mesh/meshserver"
 	"github.com/chancery-project/chancery/server"
 )

@@ -9,7 +9,6 @@ import (
 
 func TestOptionalFilesOfAStoppedServer(t *testing.T) {
 	for subject, more := range map[string]string{
-		"policy.jwks.roots": "policy: {files: [passwords], jwks: {roots: extra.pem}}\n",
 		"method m":          "machines: {methods: [{name: m, x509: {roots: extra.pem, claims: {subject.o: a}}}]}\n",
 	} {
 		p := newServerDir(t, serverConfig+more)

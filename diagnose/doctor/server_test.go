@@ -195,13 +195,6 @@ func TestServerThatIsDown(t *testing.T) {
 			want: []string{"critical key.failed", "warning key.failed"}, says: "set `keys` in the config"},
 		{name: "no keys of the cluster", change: func(p serverDir) { p.must(os.Remove(p.path("jwks.json"))) }, want: []string{"critical file.unreadable"}},
 		{name: "keys of the cluster that others can write", change: func(p serverDir) { p.must(os.Chmod(p.path("jwks.json"), 0o666)) }, want: []string{"warning file.writable"}},
-		{name: "no policies", change: func(p serverDir) { p.change("clusters:", "policy: {files: [policies]}\nclusters:") }, want: []string{"critical file.unreadable"}, says: "policies"},
-		{name: "policies that others can write", change: func(p serverDir) {
-			p.change("clusters:", "policy: {files: [policies, more.yaml]}\nclusters:")
-			p.write("policies/a.yaml", "", 0o644)
-			p.must(os.Chmod(p.path("policies"), 0o777))
-			p.write("more.yaml", "", 0o644)
-		}, want: []string{"warning file.writable"}},
 		{name: "config that others can write", change: func(p serverDir) { p.must(os.Chmod(p.path("server.yaml"), 0o622)) }, want: []string{"warning file.writable"}},
 		{name: "clock that was set back", change: func(p serverDir) {
 			later := time.Now().Add(time.Hour)

@@ -26,7 +26,12 @@ type layer struct {
 
 // Open opens the policies and the service registry, and connects them to the CA.
 func (s *Settings) Open(env server.OpenEnv, hooks *server.Hooks) error {
-	l := &layer{settings: s, env: env}
+	return (&layer{settings: s, env: env}).open(hooks)
+}
+
+func (l *layer) open(hooks *server.Hooks) error {
+	s := l.settings
+	env := l.env
 	linkerdSettings, proxies, err := s.linkerdPolicies()
 	if err != nil {
 		return err

@@ -1,5 +1,18 @@
 package meshserver
 
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/reflect/protoregistry"
+
+	"github.com/chancery-project/chancery/api/roles"
+	"github.com/chancery-project/chancery/server/adminapi/scope"
+)
+
 // The calls of each role, with a service and its methods on a line. An upgrade gives a new call to everyone who has the
 // role. So if it lets a scoped admin or a viewer obtain more identities, it needs a config key that is off by default.
 const (

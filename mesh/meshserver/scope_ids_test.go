@@ -62,23 +62,20 @@ func TestNoIDOfAScopePassesAsAnotherTeam(t *testing.T) {
 		"/shop": "", "/shop/ns": "", "/ns/shop": allOfShop, "/shop, /ns/shop": allOfShop, "/east/ns/shop": allOfShop,
 		"/ns/shop/sa/web": "shop shop/web", "/ns/shop/vm": "shop",
 	} {
-		set, err := parse(t, "{name: team, idPaths: ["+paths+"]}")
-		if err != nil {
-			t.Fatal(err)
-		}
-		s := set.byName["team"]
+		own := strings.Split(paths, ", ")
+		set := must(scope.Parse([]scope.Config{{Name: "team", IDPaths: own}}, nil))
 		r := rand.New(rand.NewPCG(1, 0))
 		outcomes := map[bool]int{}
 		for range 1500 {
-			path := s.paths[r.IntN(len(s.paths))]
+			path := own[r.IntN(len(own))]
 			for range r.IntN(7) {
 				path += "/" + segments[r.IntN(len(segments))]
 			}
 			escapes := slices.ContainsFunc(sources, func(x source) bool {
 				return x.admits(t, path) && !slices.Contains(strings.Fields(owned), x.owner)
 			})
-			if refused := s.checkPath(path); escapes != (refused != nil) {
-				t.Fatalf("scope %s: %s passes as another team: %t; the scope says %v", paths, path, escapes, refused)
+			if accepted := set.Accepts(path); escapes == accepted {
+				t.Fatalf("scope %s: %s passes as another team: %t; the scope accepts it: %t", paths, path, escapes, accepted)
 			}
 			outcomes[escapes]++
 		}

@@ -1,6 +1,11 @@
 package meshserver
 
 import (
+	"testing"
+
+	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/reflect/protoregistry"
+
 	_ "github.com/chancery-project/chancery/agent" // for the descriptors of its services
 	_ "github.com/chancery-project/chancery/agent/csi"
 	_ "github.com/chancery-project/chancery/mesh/meshagent"

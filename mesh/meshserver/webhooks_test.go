@@ -7,7 +7,7 @@ import (
 )
 
 func TestRotationsIgnoreAWebhookThatOnlyWarns(t *testing.T) {
-	s := new(Settings)
+	s := new(Config)
 	s.Policy = &policyserver.Config{Webhook: new(policyserver.WebhookConfig)}
 	for variable, want := range map[string]bool{"": true, "true": false} {
 		t.Setenv("CHANCERY_WEBHOOK_ONLY_WARNS", variable)

@@ -194,7 +194,7 @@ func (r *receiver) take(resp *adminv1.WatchExportsResponse) error {
 			return err
 		}
 		r.change[service] = export
-		r.cost += global.Cost(export)()
+		r.cost += global.Cost(export)
 	}
 	if r.cost > 2*global.ClusterQuota { // a change may remove a whole quota, and add another
 		return global.ErrClusterQuota

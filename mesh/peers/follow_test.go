@@ -96,7 +96,7 @@ func TestTheLargestExportsFitTheResponses(t *testing.T) {
 	for range global.MaxAccounts {
 		x.Accounts = append(x.Accounts, strings.Repeat("a", 253))
 	}
-	for i := range global.ClusterQuota / global.Cost(x)() {
+	for i := range global.ClusterQuota / global.Cost(x) {
 		all[fmt.Sprintf("%063d/%063d", i%20, i)] = x
 	}
 	if err := send(pipe{to: r}, all); err != nil || len(r.source.All()) != len(all) {

@@ -29,7 +29,7 @@ import (
 const (
 	// heartbeat is how often a server sends an empty change. silence is how long its peer waits for a complete change.
 	heartbeat, silence = 3 * time.Second, 10 * time.Second
-	// batchCost is the total global.Export.Cost after which a response is sent. maxResponse is the size in bytes that
+	// batchCost is the total global.Cost after which a response is sent. maxResponse is the size in bytes that
 	// such a response can have.
 	batchCost, maxResponse = 2000, 1 << 20
 )

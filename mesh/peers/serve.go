@@ -132,7 +132,7 @@ func send(stream grpc.ServerStream, change global.Exports) error {
 	}
 	for service, export := range change {
 		batch[service] = export
-		cost += global.Cost(export)()
+		cost += global.Cost(export)
 		if cost < batchCost {
 			continue
 		}

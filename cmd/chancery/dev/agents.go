@@ -12,6 +12,7 @@ import (
 
 	"github.com/chancery-project/chancery/agent"
 	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/mesh/meshagent"
 	"github.com/chancery-project/chancery/sds"
 	"github.com/chancery-project/chancery/sds/socket"
 	"github.com/chancery-project/chancery/server"
@@ -61,7 +62,7 @@ func (a *agents) openAgent(uid uint32) (*agent.Embedded, error) {
 	config := agent.Config{
 		Server: a.address, ServerRoots: a.path("roots.pem"), Cluster: clusterName, TokenFile: a.path("token"),
 		Socket: a.path(socketName), Bundle: file("bundle"), Consumers: file("consumers"),
-		Identity: fmt.Sprintf("spiffe://%s/ns/%s/sa/%s", domainName, namespace, account),
+		Identity:  fmt.Sprintf("spiffe://%s/ns/%s/sa/%s", domainName, namespace, account),
 		AllowUIDs: []uint32{uid},
 		Extensions: []agent.ExtensionConfig{
 			&meshagent.Config{Labels: map[string]string{"app": account}, DenialsNamePolicies: true},

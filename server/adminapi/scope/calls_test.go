@@ -88,41 +88,9 @@ func TestATeamListsOnlyItsOwnIdentitiesAndPolicies(t *testing.T) {
 		request := &adminv1.ListIdentitiesRequest{Query: &adminv1.IdentityQuery{Search: id}}
 		m.expect("Inspection/ListIdentities", request, nil, want)
 		m.expect("Admin/Restore", &chanceryv1.RestoreRequest{SpiffeId: id}, nil, want)
-		m.expect("Admin/ListPolicies", &chanceryv1.ListPoliciesRequest{Namespace: strings.Split(id, "/")[4]},
-			new(chanceryv1.ListPoliciesResponse), want)
 	}
 }
 
-func TestATeamDiagnosesOnlyCallsWithinItsNamespaces(t *testing.T) {
-	const refused = "both ends of the call"
-	m := newTeam(t)
-	facts := func(f callpath.Facts) any {
-		return &adminv1.DescribeCallResponse{Facts: pkitest.Must(json.Marshal(f))}
-	}
-	in := func(namespace string) (b callpath.Backends) {
-		b.Namespace = namespace
-		return b
-	}
-	own := facts(callpath.Facts{Namespace: "shop", Backends: []callpath.Backends{in("shop")}})
-	for _, c := range []struct {
-		from, to, host string
-		answer         any
-		want           string
-	}{
-		{"shop", "shop", "", own, ""},
-		{"shop", "org", "example.org", facts(callpath.Facts{}), ""},
-		{"pay", "shop", "", own, refused},
-		{"shop", "pay", "", own, refused},
-		{"shop", "", "10.0.0.1", facts(callpath.Facts{Namespace: "pay"}), refused},
-		{"shop", "shop", "", facts(callpath.Facts{Namespace: "shop", Backends: []callpath.Backends{in("pay")}}), refused},
-		{"shop", "shop", "", facts(callpath.Facts{Waypoints: []callpath.Waypoint{{Backends: in("pay")}}}), refused},
-		{"shop", "", "10.0.0.1", status.Error(codes.InvalidArgument, "it is the pod pay/ledger"), refused},
-		{"shop", "shop", "", status.Error(codes.FailedPrecondition, "pay/ledger is invalid"), "not synced yet"},
-	} {
-		request := &adminv1.DescribeCallRequest{PodNamespace: c.from, ServiceNamespace: c.to, Host: c.host}
-		m.expect("Traffic/DescribeCall", request, c.answer, c.want)
-	}
-}
 
 func TestATeamRevokesOnlyCertificatesThatWereCheckedToBeItsOwn(t *testing.T) {
 	m := newTeam(t)

@@ -1,4 +1,4 @@
-package server
+package meshserver
 
 import (
 	"context"
@@ -40,13 +40,13 @@ const (
 )
 
 // optIn puts a list of clusters into the config, and gives the global Service shop/cart pods at some addresses.
-func (s *testCA) optIn(clusters string, addresses ...string) *testCA {
+func (s *meshCA) optIn(clusters string, addresses ...string) *meshCA {
 	s.configure(fmt.Sprintf("mesh: {files: [%q], global: {clusters: %s}}", s.setCart(addresses...), clusters))
 	return s
 }
 
 // setCart replaces the pods of shop/cart. Their service account has the cluster's name.
-func (s *testCA) setCart(addresses ...string) (file string) {
+func (s *meshCA) setCart(addresses ...string) (file string) {
 	text := ""
 	endpoints := ""
 	for i, address := range addresses {
@@ -54,7 +54,7 @@ func (s *testCA) setCart(addresses ...string) (file string) {
 		text += fmt.Sprintf(`{apiVersion: v1, kind: Pod, spec: {serviceAccountName: %s, containers: [{name: a, image: a}]},
  metadata: {name: cart-%d, namespace: shop, labels: {security.istio.io/tlsMode: istio}}, status: {podIP: %s}}
 ---
-`, s.cluster(), i, address)
+`, s.Name, i, address)
 	}
 	return s.Write("mesh.yaml", text+`{apiVersion: v1, kind: Service,
  metadata: {name: cart, namespace: shop, labels: {istio.io/global: "true"}},
@@ -65,7 +65,7 @@ func (s *testCA) setCart(addresses ...string) (file string) {
 }
 
 // cartAt returns shop/cart as a replica sends it to agents, or nil.
-func (s *testCA) cartAt(i int) *mesh.Destination {
+func (s *meshCA) cartAt(i int) *mesh.Destination {
 	var r mesh.Resource
 	if data, ok := s.servers[i].mesh.Publishers.Resources().Get("shop/cart"); ok {
 		s.Check(json.Unmarshal(data, &r))
@@ -74,7 +74,7 @@ func (s *testCA) cartAt(i int) *mesh.Destination {
 }
 
 // hasRemote holds if every replica serves shop/cart, with exactly these remote addresses.
-func (s *testCA) hasRemote(want ...string) func() error {
+func (s *meshCA) hasRemote(want ...string) func() error {
 	return func() error {
 		for i := range s.servers {
 			if s.cartAt(i) == nil {
@@ -86,7 +86,7 @@ func (s *testCA) hasRemote(want ...string) func() error {
 }
 
 // keepsRemote is like hasRemote, but a replica that is starting may send nothing.
-func (s *testCA) keepsRemote(want ...string) func() error {
+func (s *meshCA) keepsRemote(want ...string) func() error {
 	return func() error {
 		for i := range s.servers {
 			d := s.cartAt(i)
@@ -107,21 +107,22 @@ func (s *testCA) keepsRemote(want ...string) func() error {
 }
 
 // findsGlobal holds if the first replica has a finding about the mesh with some text.
-func (s *testCA) findsGlobal(id, text string) func() error {
+func (s *meshCA) findsGlobal(id, text string) func() error {
 	return func() error {
-		if all := s.findings(0, id); len(all) != 1 || !strings.Contains(all[0], text) {
-			return fmt.Errorf("%s lacks %s with %q: %q", s.Name, id, text, s.findings(0, "mesh."))
+		if all := s.findings(id); len(all) != 1 || !strings.Contains(all[0], text) {
+			return fmt.Errorf("%s lacks %s with %q: %q", s.Name, id, text, s.findings("mesh."))
 		}
 		return nil
 	}
 }
 
 // startGlobalFleet starts a parent and two clusters that have opted in, each with one pod of shop/cart.
-func startGlobalFleet(w *world.World, replicas int) (parent, east, west *testCA) {
-	parent = newCluster(w, "parent", 1).optIn(allGlobal, "10.100.0.1")
-	parent.runAsParent()
-	east = parent.install("east", replicas, parent.add("east", false)).optIn(allGlobal, "10.101.0.1")
-	west = parent.install("west", replicas, parent.add("west", false)).optIn(allGlobal, "10.102.0.1")
+func startGlobalFleet(w *world.World, replicas int) (parent, east, west *meshCA) {
+	parent = newCA(w, "parent", 1).optIn(allGlobal, "10.100.0.1")
+	parent.create()
+	parent.run()
+	east = parent.install("east", replicas).optIn(allGlobal, "10.101.0.1")
+	west = parent.install("west", replicas).optIn(allGlobal, "10.102.0.1")
 	east.run()
 	west.run()
 	w.Within(time.Minute, east.isCurrent, west.isCurrent, parent.hasRemote("10.101.0.1", "10.102.0.1"),
@@ -136,7 +137,7 @@ func TestGlobalServicesSurviveTheParentAndRestarts(t *testing.T) {
 		if ids := east.cartAt(0).Identities; !slices.Contains(ids, "spiffe://cluster.local/ns/shop/sa/west") {
 			t.Errorf("east's proxies accept only %q", ids)
 		}
-		if all := east.findings(0, "mesh.", "parent."); len(all) > 0 {
+		if all := east.findings("mesh.", "parent."); len(all) > 0 {
 			t.Errorf("east has findings: %q", all)
 		}
 		if stored := must(json.Marshal(east.document())); strings.Contains(string(stored), "10.102.") {
@@ -168,14 +169,14 @@ func TestGlobalServicesFollowARotationAndAMigration(t *testing.T) {
 		parent, east, west := startGlobalFleet(w, 1)
 		old := parent.activeRoot()
 		stop := w.Always(east.hasRemote("10.100.0.1", "10.102.0.1"))
-		parent.rotate(urgently)
-		w.Within(2*hierarchyTTL, distrust(old, parent, east, west), settled(parent, east, west))
+		parent.rotate(&chanceryv1.StartRotationRequest{Reason: "now"})
+		w.Within(2*leafTTL, replaced(old, parent, east, west))
 		stop()
 		west.setCart("10.102.0.2")
 		w.Within(filesRead, east.hasRemote("10.100.0.1", "10.102.0.2"))
 
-		parent.rotate(migrationTo("example.org", phases.All))
-		w.Within(hierarchyTTL, func() error {
+		parent.rotate(&chanceryv1.StartRotationRequest{ToDomain: "example.org"})
+		w.Within(leafTTL, func() error {
 			if ids := east.cartAt(0).Identities; !slices.Contains(ids, "spiffe://example.org/ns/shop/sa/west") {
 				return fmt.Errorf("east's proxies accept only %q", ids)
 			}
@@ -188,8 +189,8 @@ func TestNoIdentityMigratesBeforeSecureNamingAcceptsIt(t *testing.T) {
 	t.Parallel()
 	inWorld(t, func(t *testing.T, w *world.World) {
 		parent, east, _ := startGlobalFleet(w, 1)
-		parent.rotate(migrationTo("example.org", phases.All))
-		w.Within(hierarchyTTL, func() error {
+		parent.rotate(&chanceryv1.StartRotationRequest{ToDomain: "example.org"})
+		w.Within(leafTTL, func() error {
 			if ids := east.cartAt(0).Identities; !slices.Contains(ids, "spiffe://example.org/ns/shop/sa/west") {
 				return fmt.Errorf("east's proxies accept only %q", ids)
 			}
@@ -197,7 +198,7 @@ func TestNoIdentityMigratesBeforeSecureNamingAcceptsIt(t *testing.T) {
 		})
 		time.Sleep(4 * time.Second) // the time that is left for the proxies
 		s := parent.servers[0]
-		if r := s.authority.Document().Rotating(s.settings.domain); r == nil || r.HasSigned() {
+		if r := s.env.Authority.Document().Rotating(s.env.Domain); r == nil || r.HasSigned() {
 			t.Errorf("the new domain is already issued: %+v", r)
 		}
 	})
@@ -207,7 +208,7 @@ func TestAForgottenClusterLosesItsGlobalServices(t *testing.T) {
 	t.Parallel()
 	inWorld(t, func(t *testing.T, w *world.World) {
 		parent, east, west := startGlobalFleet(w, 1)
-		must(parent.servers[0].downstream.Forget(t.Context(), "test", "west"))
+		parent.forget("west")
 		w.Within(10*time.Second, east.hasRemote("10.100.0.1"), parent.hasRemote("10.101.0.1"))
 
 		// West still has a valid issuer and the others' pins, but they refuse it.
@@ -263,6 +264,17 @@ func TestAClusterThatOptsOutLeavesTheOthers(t *testing.T) {
 }
 
 
+// dialPeer connects to another CA with a certificate. Unlike a server, it does not check the other side.
+func (s *meshCA) dialPeer(peer *meshCA, cert tls.Certificate) *grpc.ClientConn {
+	return must(grpc.NewClient("passthrough:///"+peer.Replicas[0].Server(),
+		grpc.WithContextDialer(func(ctx context.Context, to string) (net.Conn, error) {
+			return s.visitor.Dial(ctx, "tcp", to)
+		}),
+		grpc.WithTransportCredentials(credentials.NewTLS(&tls.Config{
+			InsecureSkipVerify: true, Certificates: []tls.Certificate{cert},
+		}))))
+}
+
 func TestAForgottenClustersOpenStreamEnds(t *testing.T) {
 	t.Parallel()
 	inWorld(t, func(t *testing.T, w *world.World) {
@@ -271,12 +283,12 @@ func TestAForgottenClustersOpenStreamEnds(t *testing.T) {
 		conn := west.dialPeer(east, *server.own().TLSCertificate())
 		defer conn.Close()
 		ctx := metadata.AppendToOutgoingContext(t.Context(), "chancery-endorsement-bin",
-			string(server.distributor.Endorse(server.own().Leaf())))
+			string(server.endorse(server.own().Leaf())))
 		stream := must(adminv1.NewGlobalServicesClient(conn).WatchExports(ctx, &adminv1.WatchExportsRequest{Cluster: "east"}))
 		must(stream.Recv())
 
 		forgotten := time.Now()
-		must(parent.servers[0].downstream.Forget(t.Context(), "test", "west"))
+		parent.forget("west")
 		var err error
 		for err == nil && time.Since(forgotten) < time.Minute {
 			_, err = stream.Recv()
@@ -295,7 +307,7 @@ func TestARevokedServerGetsNoFurtherExports(t *testing.T) {
 		conn := west.dialPeer(east, *stolen.TLSCertificate())
 		defer conn.Close()
 		ctx := metadata.AppendToOutgoingContext(t.Context(), "chancery-endorsement-bin",
-			string(west.servers[0].distributor.Endorse(stolen.Leaf())))
+			string(west.servers[0].endorse(stolen.Leaf())))
 		watch := func() adminv1.GlobalServices_WatchExportsClient {
 			return must(adminv1.NewGlobalServicesClient(conn).WatchExports(ctx, &adminv1.WatchExportsRequest{Cluster: "east"}))
 		}
@@ -323,7 +335,7 @@ func TestOnlyAPeersServerGetsTheExports(t *testing.T) {
 		server := west.servers[0]
 		svid := west.svid()
 		own := *server.own().TLSCertificate()
-		staple := server.distributor.Endorse(server.own().Leaf())
+		staple := server.endorse(server.own().Leaf())
 		workload := tls.Certificate{PrivateKey: must(x509.ParsePKCS8PrivateKey(svid.Key))}
 		for _, c := range svid.Chain {
 			workload.Certificate = append(workload.Certificate, c.Raw)
@@ -337,7 +349,7 @@ func TestOnlyAPeersServerGetsTheExports(t *testing.T) {
 			"a peer":                  {own, staple, "east", codes.OK},
 			"a third cluster's":       {own, staple, world.Cluster, codes.NotFound},
 			"no certificate":          {tls.Certificate{}, staple, "east", codes.Unauthenticated},
-			"a workload":              {workload, server.distributor.Endorse(svid.Leaf()), "east", codes.Unauthenticated},
+			"a workload":              {workload, server.endorse(svid.Leaf()), "east", codes.Unauthenticated},
 			"no endorsement":          {own, nil, "east", codes.PermissionDenied},
 			"another server's staple": {*east.servers[0].own().TLSCertificate(), staple, "east", codes.PermissionDenied},
 		} {
@@ -373,7 +385,7 @@ func TestABundleKeysRotationChangesNoRemoteEndpoint(t *testing.T) {
 			changes = append(changes, server.mesh.Publishers.Resources().Changed())
 		}
 		old := west.pin()
-		must(west.servers[0].bundleKeys.Admin().RotateBundleKey(west.asAdmin(), new(adminv1.RotateBundleKeyRequest)))
+		west.rotateBundleKey()
 		w.Within(10*time.Minute, func() error {
 			if fleet.PinOf(east.state(), "west") == old {
 				return errors.New("east has west's old pin")
@@ -400,7 +412,7 @@ func TestGlobalServicesFollowABundleKeyButNotAReplacedCA(t *testing.T) {
 		parent.stopReplicas() // so that east has only west's old pin
 		old := west.pin()
 		stop := w.Always(east.hasRemote("10.100.0.1", "10.102.0.1"))
-		must(west.servers[0].bundleKeys.Admin().RotateBundleKey(west.asAdmin(), new(adminv1.RotateBundleKeyRequest)))
+		west.rotateBundleKey()
 		w.Within(10*time.Minute, func() error {
 			if endorsement.PinOf(west.state().PublicBundleKey()) == old {
 				return errors.New("west has its old bundle key")

@@ -25,7 +25,7 @@ func TestClockThatIsAhead(t *testing.T) {
 		a.authority.Refresh(t.Context())
 		doc := a.authority.Document()
 		at := time.Now().Add(365 * 24 * time.Hour).UTC().Truncate(time.Second)
-		c := document.CRL{Time: at, Until: at.Add(crlLifetime), Content: (&Manager{}).emptyAt(at)}
+		c := document.CRL{Time: at, Until: at.Add(crlLifetime), Content: emptyAt(at)}
 		if err := a.authority.CRLs.TakeNumber(t.Context(), doc, c); err != nil {
 			t.Fatal(err)
 		}
@@ -72,7 +72,6 @@ func TestClockThatIsAhead(t *testing.T) {
 }
 
 // emptyAt returns the content hash of CRLs dated at that list no certificates.
-func (m *Manager) emptyAt(at time.Time) string {
-	m.all = map[string]Certificate{}
-	return m.listingOf(nil, document.CRL{Time: at}).sum
+func emptyAt(at time.Time) string {
+	return newListing(document.CRL{Time: at}, nil, new(loadedDocument), crlLimits{}).sum
 }

@@ -7,22 +7,15 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
-	"math/big"
 	"slices"
 	"strings"
 	"time"
 
-	"github.com/chancery-project/chancery/ca"
-	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/authority"
-	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust/pki"
 )
-
-// This file signs one CRL for each issuer, from the current listing. A CRL with many entries exists in up to four sizes
-// (tiny, small, normal and full), because its destinations have different limits.
 
 const (
 	// crlLifetime is how long a CRL is valid. It exceeds any tolerable server outage.
@@ -46,6 +39,20 @@ const (
 	missingCRLTimeout = 15 * time.Minute
 )
 
+// crlLimits has the sizes of CRLs: smallEntries, MaxEntries and MaxFullEntries, which tests lower.
+type crlLimits struct{ maxSmall, maxEntries, maxFull int }
+
+// issuerCRLs signs one CRL for each issuer, from a listing. A CRL with many entries exists in up to four sizes (tiny,
+// small, normal and full), because its destinations have different limits.
+type issuerCRLs struct {
+	config *Config
+	limits *crlLimits
+
+	last         map[string]signed // by keyOf
+	missingSince time.Time         // since when an issuer lacks a required CRL; zero if none does
+	stale        []string          // issuers whose stored CRL lacked entries in the last round
+}
+
 // signed is the last CRL of an issuer.
 type signed struct {
 	der        []byte
@@ -59,6 +66,7 @@ type signed struct {
 
 // round is one pass over the CRLs of all issuers.
 type round struct {
+	listing *listing // what the CRLs should list
 	now     time.Time
 	last    map[string]signed // by keyOf
 	keep    map[string][]byte // the CRLs to store in the document, by issuer ID
@@ -77,36 +85,36 @@ func signerExpired(s *authority.CRLSigner, now time.Time) bool {
 	return s.Issuer != nil && now.After(s.Issuer.NotAfter())
 }
 
-// crls returns the CRL of each signer, and signs those that do not have the current number yet. If an issuer cannot
-// have a CRL at all, crls returns none, and off says why. If signing fails for an issuer whose last CRL is still valid,
-// that CRL stays in effect, late explains why, and the other issuers proceed. Caller holds mu.
-func (m *Manager) crls(
-	ctx context.Context, signers []authority.CRLSigner, now time.Time,
+// update returns the CRL of each signer, and signs those that do not have the current number yet. If an issuer cannot
+// have a CRL at all, it returns none, and off says why. If signing fails for an issuer whose last CRL is still valid,
+// that CRL stays in effect, late explains why, and the other issuers proceed.
+func (c *issuerCRLs) update(
+	ctx context.Context, l *listing, signers []authority.CRLSigner, now time.Time,
 ) (lists [][]byte, off []string, late, err error) {
-	r := &round{now: now, last: map[string]signed{}, keep: map[string][]byte{}}
+	r := &round{listing: l, now: now, last: map[string]signed{}, keep: map[string][]byte{}}
 	for i := range signers {
 		if s := &signers[i]; !signerExpired(s, now) {
-			m.addCRL(ctx, r, s)
+			c.add(ctx, r, s)
 		}
 	}
-	m.stale = append(r.stale, m.orphans(signers, now)...)
-	m.last = r.last
-	if err := m.config.Authority.CRLs.Keep(ctx, r.keep); err != nil {
+	c.stale = r.stale
+	c.last = r.last
+	if err := c.config.Authority.CRLs.Keep(ctx, r.keep); err != nil {
 		for key := range r.last { // so that they are stored next time
 			if _, ok := r.keep[key[:strings.IndexByte(key, ' ')]]; ok {
-				delete(m.last, key)
+				delete(c.last, key)
 			}
 		}
 		return nil, nil, nil, fmt.Errorf("storing CRLs: %w", err)
 	}
 	if len(r.missing) == 0 {
-		m.missingSince = time.Time{}
+		c.missingSince = time.Time{}
 	} else {
-		if m.missingSince.IsZero() {
-			m.missingSince = now
+		if c.missingSince.IsZero() {
+			c.missingSince = now
 		}
 		why := errors.Join(r.missing...)
-		if now.Sub(m.missingSince) < missingCRLTimeout { // agents keep their CRLs
+		if now.Sub(c.missingSince) < missingCRLTimeout { // agents keep their CRLs
 			return nil, nil, nil, why
 		}
 		r.off = append(r.off, fmt.Sprintf(
@@ -120,22 +128,22 @@ func (m *Manager) crls(
 	return r.lists, r.off, errors.Join(r.failed...), nil
 }
 
-// addCRL adds the CRL of one issuer to a round.
-func (m *Manager) addCRL(ctx context.Context, r *round, s *authority.CRLSigner) {
+// add adds the CRL of one issuer to a round.
+func (c *issuerCRLs) add(ctx context.Context, r *round, s *authority.CRLSigner) {
 	key := keyOf(s)
-	have, ok := m.last[key]
+	have, ok := c.last[key]
 	use := func(x signed) {
 		r.last[key] = x
 		r.lists = append(r.lists, x.der)
 	}
-	if ok && have.number == m.listing.Number {
+	if ok && have.number == r.listing.Number {
 		use(have)
 		return
 	}
 	// Without the issuer's key, its CRL in the document may do. If that lacks entries and the key may open later, this
 	// counts as a signing failure below.
 	if s.Issuer == nil {
-		x, lacks, found := stored(s, entriesOf(s.ID, m.listing.entries, m.listing.more), r.now)
+		x, lacks, found := stored(s, entriesOf(s.ID, r.listing.entries, r.listing.more), r.now)
 		if found && (!ok || have.number <= x.number) { // another replica may have signed it
 			have = x
 			ok = true
@@ -160,9 +168,9 @@ func (m *Manager) addCRL(ctx context.Context, r *round, s *authority.CRLSigner) 
 	err := s.Why
 	if s.Issuer != nil {
 		var x signed
-		if x, err = m.sign(ctx, s); err == nil {
+		if x, err = c.sign(ctx, r.listing, s); err == nil {
 			if s.KeepCRL {
-				r.keep[s.ID] = m.storable(x)
+				r.keep[s.ID] = c.storable(x)
 			}
 			use(x)
 			return
@@ -180,8 +188,8 @@ func (m *Manager) addCRL(ctx context.Context, r *round, s *authority.CRLSigner) 
 
 // storable returns the form of a CRL that the document has room for. Workloads decide how many certificates they have,
 // and a document that is filled with their entries would take no further revocation.
-func (m *Manager) storable(x signed) []byte {
-	if _, limit := m.config.Authority.Size(); x.small != nil && int64(len(x.der)) > limit/4 {
+func (c *issuerCRLs) storable(x signed) []byte {
+	if _, limit := c.config.Authority.Size(); x.small != nil && int64(len(x.der)) > limit/4 {
 		return x.small
 	}
 	return x.der
@@ -206,65 +214,25 @@ func stored(s *authority.CRLSigner, entries []entry, now time.Time) (_ signed, l
 	return signed{der: s.CRL, number: crl.Number.Uint64(), nextUpdate: crl.NextUpdate, final: final}, lacks, true
 }
 
-// sign signs an issuer's CRL for the current listing, through the same steps as a certificate. All inputs come from the
+// sign signs an issuer's CRL for a listing, through the same steps as a certificate. All inputs come from the
 // document and the status records, so every replica produces the same content.
-func (m *Manager) sign(ctx context.Context, s *authority.CRLSigner) (signed, error) {
-	entries := entriesOf(s.ID, m.listing.entries)
-	x, err := m.signEntries(ctx, s, entries)
-	if all := entriesOf(s.ID, m.listing.entries, m.listing.more); err == nil && len(all) > len(entries) {
+func (c *issuerCRLs) sign(ctx context.Context, l *listing, s *authority.CRLSigner) (signed, error) {
+	entries := entriesOf(s.ID, l.entries)
+	x, err := l.sign(ctx, s, entries)
+	if all := entriesOf(s.ID, l.entries, l.more); err == nil && len(all) > len(entries) {
 		slices.SortFunc(all, func(a, b entry) int { return strings.Compare(a.serial, b.serial) })
 		var full signed
-		full, err = m.signEntries(ctx, s, all)
+		full, err = l.sign(ctx, s, all)
 		x.full = full.der
 	}
 	shorter := func(n int) []byte {
 		var short signed
-		if few := entriesOf(s.ID, fewer(m.listing.entries, n)); err == nil && len(few) < len(entries) {
-			short, err = m.signEntries(ctx, s, few)
+		if few := entriesOf(s.ID, fewer(l.entries, n)); err == nil && len(few) < len(entries) {
+			short, err = l.sign(ctx, s, few)
 		}
 		return short.der
 	}
-	x.small = shorter(m.maxSmall)
+	x.small = shorter(c.limits.maxSmall)
 	x.tiny = shorter(tinyEntries)
 	return x, err
-}
-
-// request returns the request for an empty CRL with the listing's number and times.
-func (l *listing) request(issuer *ca.Issuer) ca.CRLRequest {
-	r := ca.CRLRequest{
-		Number: new(big.Int).SetUint64(l.Number), ThisUpdate: l.Time.Add(-crlBackdate), NextUpdate: l.Until,
-		Requester: audit.Requester{Method: "revocation"},
-	}
-	r.NextUpdate = clock.Earlier(r.NextUpdate, issuer.NotAfter())
-	return r
-}
-
-// signEntries signs a CRL of the current listing's number with the given entries.
-func (m *Manager) signEntries(ctx context.Context, s *authority.CRLSigner, entries []entry) (signed, error) {
-	r := m.listing.request(s.Issuer)
-	r.Revoked = make([]x509.RevocationListEntry, 0, len(entries))
-	for _, e := range entries {
-		serial, err := hex.DecodeString(e.serial)
-		if err != nil {
-			return signed{}, fmt.Errorf("serial %q: %w", e.serial, err)
-		}
-		r.Revoked = append(r.Revoked, x509.RevocationListEntry{
-			SerialNumber: new(big.Int).SetBytes(serial), RevocationTime: e.time, ReasonCode: e.reason,
-		})
-	}
-	return signCRL(ctx, s.Issuer, r)
-}
-
-func signCRL(ctx context.Context, issuer *ca.Issuer, r ca.CRLRequest) (signed, error) {
-	draft, err := issuer.DraftCRL(r)
-	if err != nil {
-		return signed{}, err
-	}
-	token, err := draft.Prepare()
-	if err != nil {
-		return signed{}, err
-	}
-	der, err := issuer.IssueCRL(ctx, token)
-	final := !r.NextUpdate.Before(issuer.NotAfter())
-	return signed{der: der, number: r.Number.Uint64(), nextUpdate: r.NextUpdate, final: final}, err
 }

@@ -16,8 +16,10 @@
 //
 // Each replica searches its own log, and shares the serials in its status record. Serials are encrypted counters
 // (ca/serials), so those of a whole fleet take a few kilobytes. The document binds each CRL number to a hash
-// of its entries, so replicas sign independently without conflict (replicas.go). If the serials exceed the CRLs, the
+// of its entries, so replicas sign independently without conflict (numbering.go). If the serials exceed the CRLs, the
 // replicas divide the room by demand (room.go).
+//
+// Manager holds the one lock, and runs the steps in order (refresh.go).
 //
 // A root's CRL is empty, and is only for verifiers that check the whole chain (roots.go). Agents keep the newest one,
 // so a replica without the root's key delays nothing.

@@ -46,7 +46,7 @@ func TestD22KeyThatDoesNotOpenTakesNoCRLBack(t *testing.T) {
 	if err := w.manager.Refresh(t.Context()); err == nil || w.authority.Document().Version != version {
 		t.Errorf("another try with nothing new to sign: %v, document %d -> %d", err, version, w.authority.Document().Version)
 	}
-	w.manager.missingSince = time.Now().Add(-missingCRLTimeout)
+	w.manager.issuerCRLs.missingSince = time.Now().Add(-missingCRLTimeout)
 	if err := w.manager.Refresh(t.Context()); err == nil || len(w.last().CRLs) > 0 {
 		t.Errorf("after %s: %v, %d CRLs", missingCRLTimeout, err, len(w.last().CRLs))
 	}
@@ -76,7 +76,7 @@ func TestD22IssuerThatFailsHoldsUpNoOther(t *testing.T) {
 	before := w.crls()
 	w.manager.mu.Lock()
 	defer w.manager.mu.Unlock()
-	w.manager.listing.Number++ // forces every CRL to be signed again
+	w.manager.numbers.listing.Number++ // forces every CRL to be signed again
 	lists, off, late, err := w.manager.crls(t.Context(), signers, time.Now())
 	if err != nil || late == nil || !strings.Contains(late.Error(), first) || !strings.Contains(late.Error(), "its last CRL stays in effect until") || len(off) > 0 || len(lists) != 2 {
 		t.Fatalf("%d CRLs, off %v, late %v, error %v", len(lists), off, late, err)
@@ -107,7 +107,7 @@ func TestExpiredCertificatesStayOnTheCRL(t *testing.T) {
 		w.manager.mu.Lock()
 		defer w.manager.mu.Unlock()
 		out := map[string]bool{}
-		for _, e := range w.manager.listingOf(w.authority.Document(), document.CRL{Time: bad.NotAfter.Add(ago)}).entries {
+		for _, e := range w.manager.numbers.listingOf(w.authority.Document(), document.CRL{Time: bad.NotAfter.Add(ago)}).entries {
 			out[e.serial] = true
 		}
 		return out
@@ -123,9 +123,9 @@ func TestExpiredCertificatesStayOnTheCRL(t *testing.T) {
 	// Expiry alone does not trigger a new CRL.
 	n := len(w.published)
 	version := w.authority.Document().Version
-	w.manager.listing.Time = bad.NotAfter.Add(2 * expiryGrace)
-	w.manager.prune(w.manager.listing.Time)
-	if len(w.manager.found) != 0 {
+	w.manager.numbers.listing.Time = bad.NotAfter.Add(2 * expiryGrace)
+	w.manager.collector.prune(w.manager.numbers.listing.Time)
+	if len(w.manager.matches.found) != 0 {
 		t.Error("it is kept for ever")
 	}
 	w = w.restart()
@@ -146,8 +146,8 @@ func TestForgottenEntriesComeBack(t *testing.T) {
 	w := start(t, t.TempDir(), true)
 	bad := w.issue(web, "n1")
 	w.revoke(document.Predicate{SPIFFEID: web})
-	w.manager.prune(bad.NotAfter.Add(2 * expiryGrace))
-	if len(w.manager.found) != 0 {
+	w.manager.collector.prune(bad.NotAfter.Add(2 * expiryGrace))
+	if len(w.manager.matches.found) != 0 {
 		t.Fatal("it was not forgotten")
 	}
 	w.revoke(document.Predicate{Serial: "abcd"})
@@ -164,7 +164,7 @@ func TestAScanFindsACertificateUntilItsGraceEnds(t *testing.T) {
 		t.Fatal(err)
 	}
 	found := 0
-	if _, err := w.manager.scan(t.Context(), p, 0, time.Now(), func(c Certificate) error {
+	if _, err := w.manager.searcher.scan(t.Context(), p, 0, time.Now(), func(c Certificate) error {
 		found++
 		for _, x := range []struct {
 			at   time.Time
@@ -186,10 +186,10 @@ func TestFoundAsAnotherExpires(t *testing.T) {
 	w := start(t, t.TempDir(), true)
 	first := w.issue(web, "n1")
 	w.revoke(document.Predicate{SPIFFEID: web})
-	c := w.manager.found[serial(first)]
+	c := w.manager.matches.found[serial(first)]
 	c.NotAfter = time.Now().Add(-2 * expiryGrace)
-	w.manager.found[serial(first)] = c
-	w.manager.all = nil
+	w.manager.matches.found[serial(first)] = c
+	w.manager.collector.all = nil
 	second := w.issue(web, "n1") // simulates a request authorized before the revocation
 	if err := w.issuance.Sequence(); err != nil {
 		t.Fatal(err)
@@ -206,7 +206,7 @@ func TestD16UnresolvedPredicateIsNoLicence(t *testing.T) {
 	w.refresh()
 	must(w.authority.Revoker.Revoke(t.Context(), document.Revocation{Predicate: document.Predicate{Cluster: "east", Node: "n1"}, Time: time.Now(), Actor: "unix:test"}))
 	w.manager.mu.Lock()
-	w.manager.loadDocument(w.authority.Document())
+	w.manager.collector.loadDocument(w.authority.Document())
 	w.manager.mu.Unlock()
 	if revoked, sure := w.manager.Set().Serial(bad.SerialNumber); revoked || sure {
 		t.Errorf("revoked %v, sure %v; want neither while the log is not read", revoked, sure)

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/advice"
-	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/text"
 )
@@ -21,10 +20,10 @@ var replaceRoot = "To invalidate them sooner, replace the root, which cannot be 
 	"run `" + advice.WithDeadline(advice.StolenRoot, 10*time.Minute) + "`"
 
 // gaps counts the revoked certificates that are on no CRL for lack of room.
-type gaps map[holder]gap
+type gaps map[gapKey]gap
 
-// holder is an identity under one revocation.
-type holder struct {
+// gapKey is an identity under one revocation.
+type gapKey struct {
 	revocation int
 	identity   string // empty if only another replica knows it
 }
@@ -47,7 +46,7 @@ func (g gaps) add(all []Certificate) gaps {
 	}
 	for i := range all {
 		c := &all[i]
-		h := holder{c.Revocation, c.SPIFFEID}
+		h := gapKey{c.Revocation, c.SPIFFEID}
 		g[h] = g[h].plus(gap{1, c.NotAfter})
 	}
 	return g
@@ -63,25 +62,20 @@ func (g gaps) count(now time.Time) (n int) {
 	return n
 }
 
-// unlisted describes the revoked certificates that do not fit on the CRLs. Caller holds mu.
-func (m *Manager) unlisted(doc *document.Document) (out []string) {
-	now := time.Now()
-	all := []gaps{m.dropped, m.own.unshared}
-	if m.listing != nil && m.listing.predicates == m.predicates { // otherwise its indexes mean other revocations
-		all = append(all, m.listing.overflow)
-	}
-	byHolder := gaps{}
+// describeGaps describes, by revocation, the certificates that are on no CRL.
+func describeGaps(all []gaps, p *Predicates, now time.Time) (out []string) {
+	byIdentity := gaps{}
 	byRevocation := map[int]gap{}
-	largest := map[int]holder{} // by revocation, the identity that has more than half of its gap
+	largest := map[int]gapKey{} // by revocation, the identity that has more than half of its gap
 	for _, g := range all {
 		for h, x := range g {
 			if x.open(now) {
-				byHolder[h] = byHolder[h].plus(x)
+				byIdentity[h] = byIdentity[h].plus(x)
 				byRevocation[h.revocation] = byRevocation[h.revocation].plus(x)
 			}
 		}
 	}
-	for h, x := range byHolder {
+	for h, x := range byIdentity {
 		if h.identity != "" && 2*x.count > byRevocation[h.revocation].count {
 			largest[h.revocation] = h
 		}
@@ -90,7 +84,7 @@ func (m *Manager) unlisted(doc *document.Document) (out []string) {
 		return cmp.Or(cmp.Compare(byRevocation[b].count, byRevocation[a].count), cmp.Compare(a, b))
 	})
 	for _, i := range order[:min(len(order), maxGapLines)] {
-		r := &m.predicates.All[i]
+		r := &p.All[i]
 		g := byRevocation[i]
 		mostly := ""
 		if h, ok := largest[i]; ok && r.SPIFFEID == "" {
@@ -103,16 +97,6 @@ func (m *Manager) unlisted(doc *document.Document) (out []string) {
 	}
 	if more := len(order) - maxGapLines; more > 0 {
 		out = append(out, "the CRLs also lack certificates of "+text.Count(more, "more revocation"))
-	}
-	for _, l := range m.others(doc) {
-		if d, ok := m.demands(doc)[l.ID]; ok && m.peers.statusOf(l).Omitted > 0 {
-			r := &m.predicates.All[d.largest]
-			out = append(out, fmt.Sprintf(
-				"the CRLs have no room for %s that replica %s issued, whose largest revocation is %s (%s). Peers "+
-					"that check only CRLs accept them until they expire. %s",
-				text.Count(m.peers.statusOf(l).Omitted, "revoked certificate"), nameOf(l), r.ID, r.Predicate.String(),
-				replaceRoot))
-		}
 	}
 	return out
 }

@@ -66,7 +66,7 @@ func TestASearchSkipsWhatHasLeftTheCRLs(t *testing.T) {
 		w = w.restart()
 		w.refresh()
 		w.expect("after a restart", []*x509.Certificate{graced, live}, nil)
-		if w.listed()[serial(bySerial)] || w.manager.found[serial(bySerial)].Issuer == "" {
+		if w.listed()[serial(bySerial)] || w.manager.matches.found[serial(bySerial)].Issuer == "" {
 			t.Error("an expired serial counts as missing from the log")
 		}
 

@@ -2,13 +2,19 @@ package revocation
 
 import (
 	"cmp"
+	"context"
 	"crypto/sha256"
+	"crypto/x509"
 	"encoding/hex"
 	"fmt"
 	"io"
+	"math/big"
 	"slices"
 	"time"
 
+	"github.com/chancery-project/chancery/ca"
+	"github.com/chancery-project/chancery/ca/audit"
+	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/collect"
@@ -20,7 +26,7 @@ type listing struct {
 	entries []entry // by serial
 	more    []entry // by serial: those beyond MaxEntries, which only the full CRLs list
 	sum     string  // hash of the entries; see document.CRL.Content
-	union   uint64  // the Manager.unions that it was computed from
+	union   uint64  // the collector.unions that it was computed from
 
 	overflow   gaps        // revoked certificates that do not fit
 	predicates *Predicates // that overflow refers to
@@ -60,12 +66,11 @@ func fewer(entries []entry, n int) []entry {
 	return slices.DeleteFunc(slices.Clone(entries), func(e entry) bool { return !keep[e.serial] })
 }
 
-// listingOf computes the entries of the CRLs that c describes. Caller holds mu.
+// newListing computes the entries of the CRLs that c describes, from all revoked certificates.
 //
 // All replicas must sign the same content under one number, and the document records only its hash, c.Content. The
 // order that decides who gets the room, and the hashed text, are therefore part of the protocol between replicas.
-func (m *Manager) listingOf(doc *document.Document, c document.CRL) *listing {
-	all := m.union(doc)
+func newListing(c document.CRL, all map[string]Certificate, loaded *loadedDocument, limits crlLimits) *listing {
 	list := make([]Certificate, 0, len(all))
 	for _, x := range all {
 		if !x.gone(c.Time) {
@@ -74,45 +79,44 @@ func (m *Manager) listingOf(doc *document.Document, c document.CRL) *listing {
 	}
 	ofAnotherRevocation := func(x Certificate) bool { return x.Revocation != list[0].Revocation }
 	switch {
-	case len(list) <= m.maxEntries: // all fit, so the order does not matter
+	case len(list) <= limits.maxEntries: // all fit, so the order does not matter
 	case slices.ContainsFunc(list, ofAnotherRevocation):
 		list = inFairOrder(list)
 	default:
 		slices.SortFunc(list, func(a, b Certificate) int { return cmp.Compare(a.Serial, b.Serial) })
 	}
-	return m.listingFrom(c, list)
+	return listingFrom(c, list, loaded, limits)
 }
 
-// listingFrom fills the CRLs from the front of a list, which it reorders. Caller holds mu.
-func (m *Manager) listingFrom(c document.CRL, list []Certificate) *listing {
+// listingFrom fills the CRLs from the front of a list, which it reorders.
+func listingFrom(c document.CRL, list []Certificate, loaded *loadedDocument, limits crlLimits) *listing {
 	h := sha256.New()
 	fmt.Fprintln(h, "chancery CRL content 2")
-	l := &listing{CRL: c, union: m.unions, predicates: m.predicates}
-	fit := min(len(list), m.maxEntries)
-	l.entries = m.hashEntries(list[:fit], c.Time, true, h)
+	l := &listing{CRL: c, predicates: loaded.predicates}
+	fit := min(len(list), limits.maxEntries)
+	l.entries = hashEntries(list[:fit], l.predicates, c.Time, true, h)
 	if fit < len(list) {
 		// A reason would add a third to an entry's size, and more to a proxy's memory.
-		fit = min(len(list), m.maxFull)
-		l.more = m.hashEntries(list[m.maxEntries:fit], c.Time, false, h)
+		fit = min(len(list), limits.maxFull)
+		l.more = hashEntries(list[limits.maxEntries:fit], l.predicates, c.Time, false, h)
 	}
 	l.sum = hex.EncodeToString(h.Sum(nil))
 	if fit < len(list) {
 		first := slices.MinFunc(list, func(a, b Certificate) int { return a.NotAfter.Compare(b.NotAfter) })
 		l.frees = first.NotAfter.Add(expiryGrace)
 		l.overflow = l.overflow.add(slices.DeleteFunc(list[fit:], func(x Certificate) bool {
-			return m.issuers.removed(x.Issuer)
+			return loaded.issuers.removed(x.Issuer)
 		}))
 	}
 	return l
 }
 
 // hashEntries sorts a list by serial, returns its entries in a CRL of the time at, and writes them to the hash h.
-// Caller holds mu.
-func (m *Manager) hashEntries(list []Certificate, at time.Time, reasons bool, h io.Writer) []entry {
+func hashEntries(list []Certificate, p *Predicates, at time.Time, reasons bool, h io.Writer) []entry {
 	slices.SortFunc(list, func(a, b Certificate) int { return cmp.Compare(a.Serial, b.Serial) })
 	out := make([]entry, len(list))
 	for i, x := range list {
-		r := &m.predicates.All[x.Revocation]
+		r := &p.All[x.Revocation]
 		e := entry{
 			serial: x.Serial, issuer: x.Issuer, time: r.Time.UTC().Truncate(time.Second), revocation: x.Revocation,
 		}
@@ -139,4 +143,44 @@ func (l *listing) misdates(now time.Time) bool {
 		revoked := all[e.revocation].Time.Truncate(time.Second)
 		return revoked.After(e.time) && !revoked.After(now)
 	}) && slices.ContainsFunc(all, func(r document.Revocation) bool { return r.Held() })
+}
+
+// request returns the request for an empty CRL with the listing's number and times.
+func (l *listing) request(issuer *ca.Issuer) ca.CRLRequest {
+	r := ca.CRLRequest{
+		Number: new(big.Int).SetUint64(l.Number), ThisUpdate: l.Time.Add(-crlBackdate), NextUpdate: l.Until,
+		Requester: audit.Requester{Method: "revocation"},
+	}
+	r.NextUpdate = clock.Earlier(r.NextUpdate, issuer.NotAfter())
+	return r
+}
+
+// sign signs a CRL of the listing's number with the given entries.
+func (l *listing) sign(ctx context.Context, s *authority.CRLSigner, entries []entry) (signed, error) {
+	r := l.request(s.Issuer)
+	r.Revoked = make([]x509.RevocationListEntry, 0, len(entries))
+	for _, e := range entries {
+		serial, err := hex.DecodeString(e.serial)
+		if err != nil {
+			return signed{}, fmt.Errorf("serial %q: %w", e.serial, err)
+		}
+		r.Revoked = append(r.Revoked, x509.RevocationListEntry{
+			SerialNumber: new(big.Int).SetBytes(serial), RevocationTime: e.time, ReasonCode: e.reason,
+		})
+	}
+	return signCRL(ctx, s.Issuer, r)
+}
+
+func signCRL(ctx context.Context, issuer *ca.Issuer, r ca.CRLRequest) (signed, error) {
+	draft, err := issuer.DraftCRL(r)
+	if err != nil {
+		return signed{}, err
+	}
+	token, err := draft.Prepare()
+	if err != nil {
+		return signed{}, err
+	}
+	der, err := issuer.IssueCRL(ctx, token)
+	final := !r.NextUpdate.Before(issuer.NotAfter())
+	return signed{der: der, number: r.Number.Uint64(), nextUpdate: r.NextUpdate, final: final}, err
 }

@@ -9,14 +9,14 @@ import (
 	"github.com/chancery-project/chancery/internal/limits"
 )
 
-func (m *Manager) register(r prometheus.Registerer) {
+func registerMetrics(r prometheus.Registerer, state func() *State) {
 	gauge := func(name, help string, read func(*State) float64) {
 		r.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help},
-			func() float64 { return read(m.State()) }))
+			func() float64 { return read(state()) }))
 	}
 	declare := func(name string, read func(*State) (used, limit int)) {
 		limits.DeclareCapacity(r, name, func() (int64, int64) {
-			used, limit := read(m.State())
+			used, limit := read(state())
 			return int64(used), int64(limit)
 		})
 	}

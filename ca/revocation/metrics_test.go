@@ -19,7 +19,7 @@ func TestOnlyCRLsThatTheirIssuerOutlivesAreDue(t *testing.T) {
 	} {
 		w := start(t, t.TempDir(), false, func(a *authority.Config) { a.IssuerTTL = c.issuer })
 		registry := prometheus.NewRegistry()
-		w.manager.register(registry)
+		registerMetrics(registry, w.manager.State)
 		if err := w.manager.Refresh(t.Context()); err != nil {
 			t.Fatal(err)
 		}

@@ -12,16 +12,23 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// A cutoff at the present time is meant to cover everything issued so far. It misses the certificates that the log
-// dates in the future, because the clock is behind, or was ahead. positions.go finds those by their order. This file
-// also revokes such misdated certificates by serial, so that they stay revoked where only the times are known.
-
 const (
 	// maxMisdated limits the revocations by serial that one command adds.
 	maxMisdated = 100
 	// misdatedWithin is how far back the log is searched for them.
 	misdatedWithin = time.Hour
 )
+
+// misdatedRevoker revokes by serial the certificates that a cutoff would miss because of their dates.
+//
+// A cutoff at the present time is meant to cover everything issued so far. It misses the certificates that the log
+// dates in the future, because the clock is behind, or was ahead. positions.go finds those by their order. A revocation
+// by serial keeps them revoked where only the times are known.
+type misdatedRevoker struct {
+	config   *Config
+	searcher *searcher
+	peers    *peerRecords
+}
 
 // cutsOffNow reports whether a revocation is by node or time, and covers all that was issued until it was made.
 func cutsOffNow(r document.Revocation) bool {
@@ -33,14 +40,14 @@ func cutsOffNow(r document.Revocation) bool {
 // the clock shows 15:00, and the true time may be as early as 14:00. backdate then revokes by serial the node's
 // certificates that are dated after 14:00, and moves the cutoff to 14:00 if that succeeds. It returns those
 // certificates. It does nothing if other replicas have logs, which it could not search.
-func (m *Manager) backdate(ctx context.Context, r *document.Revocation) []Certificate {
-	monitor := m.config.Authority.Clock()
+func (v *misdatedRevoker) backdate(ctx context.Context, r *document.Revocation) []Certificate {
+	monitor := v.config.Authority.Clock()
 	mayBeAhead := monitor.Doubt().Jumped && monitor.MaySign() == nil
-	if !mayBeAhead || r.Node == "" || !cutsOffNow(*r) || len(m.unseen()) > 0 || m.sequence() != nil {
+	if !mayBeAhead || r.Node == "" || !cutsOffNow(*r) || len(v.peers.unseen()) > 0 || v.searcher.sequence() != nil {
 		return nil
 	}
 	earliest := monitor.Earliest(r.Time).UTC()
-	revoked, err := m.revokeMisdated(ctx, *r, earliest)
+	revoked, err := v.revoke(ctx, *r, earliest)
 	if err != nil {
 		return nil
 	}
@@ -48,12 +55,12 @@ func (m *Manager) backdate(ctx context.Context, r *document.Revocation) []Certif
 	return revoked
 }
 
-// revokeMisdated revokes by serial the certificates in this replica's log that are dated after now, and that r would
+// revoke revokes by serial the certificates in this replica's log that are dated after now, and that r would
 // select if it had no cutoff.
-func (m *Manager) revokeMisdated(
+func (v *misdatedRevoker) revoke(
 	ctx context.Context, r document.Revocation, now time.Time,
 ) (revoked []Certificate, _ error) {
-	log := m.config.Issuance
+	log := v.config.Issuance
 	if log == nil {
 		return nil, nil
 	}
@@ -66,9 +73,9 @@ func (m *Manager) revokeMisdated(
 		return nil, err
 	}
 	r.IssuedBefore = new(r.Time.Add(100 * ca.LeafTTLLimit)) // in effect, no cutoff
-	p := NewPredicates(m.config.Authority.Document().Names(m.config.Domain), []document.Revocation{r})
+	p := NewPredicates(v.config.Authority.Document().Names(v.config.Domain), []document.Revocation{r})
 	var misdated []Certificate
-	_, err = m.scan(ctx, p, from, now, func(c Certificate) error {
+	_, err = v.searcher.scan(ctx, p, from, now, func(c Certificate) error {
 		if c.issued <= now.UnixNano() {
 			return nil
 		}
@@ -82,7 +89,7 @@ func (m *Manager) revokeMisdated(
 		return nil, err
 	}
 	for _, c := range misdated {
-		if _, err := m.config.Authority.Revoker.Revoke(ctx, document.Revocation{
+		if _, err := v.config.Authority.Revoker.Revoke(ctx, document.Revocation{
 			Predicate: document.Predicate{Serial: c.Serial}, Time: time.Now(), Actor: r.Actor, Reason: r.Reason,
 			Until: &c.NotAfter,
 		}); err != nil {
@@ -93,16 +100,16 @@ func (m *Manager) revokeMisdated(
 	return revoked, nil
 }
 
-// keepMisdatedRevoked runs before an identity is restored. The restoration is a cutoff too, so the identity's
+// beforeRestore runs before an identity is restored. The restoration is a cutoff too, so the identity's
 // certificates with a future date are first revoked by serial.
-func (m *Manager) keepMisdatedRevoked(ctx context.Context, actor string, id trust.ID) error {
-	_ = m.sequence() // the log reports its own failure
-	for _, r := range m.config.Authority.Document().Revocations(m.config.Domain) {
+func (v *misdatedRevoker) beforeRestore(ctx context.Context, actor string, id trust.ID) error {
+	_ = v.searcher.sequence() // the log reports its own failure
+	for _, r := range v.config.Authority.Document().Revocations(v.config.Domain) {
 		if !r.Names(id) || r.Restored != nil {
 			continue
 		}
 		r.Actor, _ = document.ActorName(actor) // only the revocation of an identity has the mark of a scope
-		if _, err := m.revokeMisdated(ctx, r, time.Now()); err != nil {
+		if _, err := v.revoke(ctx, r, time.Now()); err != nil {
 			return fmt.Errorf("keeping the certificates of %s revoked: %w", id, err)
 		}
 	}

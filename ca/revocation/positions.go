@@ -51,54 +51,62 @@ func (p logPositions) covers(r *document.Revocation, index int64, issued time.Ti
 	return r.Covers(issued) || (misdated && meansSoFar)
 }
 
-// loadPositions reads the notes of an earlier run. Caller holds mu.
-func (m *Manager) loadPositions() {
-	m.positions = logPositions{}
-	log := m.config.Issuance
+// positionNotes keeps the positions up to date, and saves them in positionsFile.
+type positionNotes struct {
+	config *Config
+
+	byID    logPositions
+	changed bool // since they were saved
+}
+
+// load reads the notes of an earlier run.
+func (n *positionNotes) load() {
+	n.byID = logPositions{}
+	log := n.config.Issuance
 	if log == nil {
 		return
 	}
-	if err := log.Load(positionsFile, &m.positions); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		m.config.Logger.Warn("noting again where the revocations fall in the log", "reason", err.Error())
+	if err := log.Load(positionsFile, &n.byID); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		n.config.Logger.Warn("noting again where the revocations fall in the log", "reason", err.Error())
 	}
-	for id, at := range m.positions {
+	for id, at := range n.byID {
 		if at.Logged > log.Size() { // a power failure has cost the last entries
 			at.Logged = log.Size()
-			m.setPosition(id, at)
+			n.set(id, at)
 		}
 	}
 }
 
-// recordPositions notes the cutoffs that are new, and those that have turned out to be in the future. Caller holds mu.
-func (m *Manager) recordPositions() {
-	log := m.config.Issuance
+// record notes the cutoffs that are new, and those that have turned out to be in the future.
+func (n *positionNotes) record(p *Predicates) {
+	log := n.config.Issuance
 	if log == nil {
 		return
 	}
-	for r := range slices.Values(m.predicates.All) {
-		at := m.positions[r.ID]
+	for r := range slices.Values(p.All) {
+		at := n.byID[r.ID]
 		if !at.Cutoff.Equal(r.Cutoff()) {
 			at = logPosition{Cutoff: r.Cutoff(), Logged: log.Size()}
 			at.Learned = time.Now().UTC() // after Size, so that no entry below it is later by a steady clock
-			m.setPosition(r.ID, at)
+			n.set(r.ID, at)
 		}
 		if at.End == nil && clock.Future(at.Cutoff, time.Now()) {
 			at.End = new(log.Size())
-			m.setPosition(r.ID, at)
+			n.set(r.ID, at)
 		}
 	}
 }
 
-func (m *Manager) setPosition(id string, at logPosition) {
-	m.positions[id] = at
-	m.positionsChanged = true
+func (n *positionNotes) set(id string, at logPosition) {
+	n.byID[id] = at
+	n.changed = true
 }
 
-// savePositions writes the positions if they have changed. After a failure the next call tries again, because a full
-// disk must not delay a revocation. Caller holds mu.
-func (m *Manager) savePositions() {
-	if m.positionsChanged {
-		maps.DeleteFunc(m.positions, func(id string, _ logPosition) bool { _, ok := m.predicates.ByID[id]; return !ok })
-		m.positionsChanged = m.config.Issuance.Save(positionsFile, m.positions) != nil
+// save writes the positions if they have changed. After a failure the next call tries again, because a full
+// disk must not delay a revocation.
+func (n *positionNotes) save(p *Predicates) {
+	if n.changed {
+		maps.DeleteFunc(n.byID, func(id string, _ logPosition) bool { _, ok := p.ByID[id]; return !ok })
+		n.changed = n.config.Issuance.Save(positionsFile, n.byID) != nil
 	}
 }

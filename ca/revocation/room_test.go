@@ -32,9 +32,9 @@ func smallFleet(t *testing.T, short, full int, names ...string) *fleet {
 	f.gather = 0
 	for _, name := range names {
 		r := f.open(name)
-		r.manager.maxSmall = min(short*3/4, smallEntries)
-		r.manager.maxEntries = short
-		r.manager.maxFull = full
+		r.manager.limits.maxSmall = min(short*3/4, smallEntries)
+		r.manager.limits.maxEntries = short
+		r.manager.limits.maxFull = full
 	}
 	f.converge()
 	return f
@@ -140,7 +140,7 @@ func testFlood(t *testing.T, maxShort, maxFull, n int) {
 		}
 		ders := r.last.Load().SmallCRLs
 		if small := serialsOn(ders); lacking(small, earlier, later, serials(single)) > 0 ||
-			len(small) != r.manager.maxSmall || len(slices.Concat(ders...)) > 600<<10 {
+			len(small) != r.manager.limits.maxSmall || len(slices.Concat(ders...)) > 600<<10 {
 			t.Errorf("%s: the small CRLs have %d entries in %d bytes, or lack others", r.name, len(small), len(slices.Concat(ders...)))
 		}
 		if revoked, sure := r.manager.Set().Certificate(last); !revoked || !sure || full[serial(last)] ||
@@ -157,8 +157,8 @@ func testFlood(t *testing.T, maxShort, maxFull, n int) {
 	if !a.agentCRLs().Says(b.agentCRLs()) { // this also checks the sizes that agents accept
 		t.Error("the replicas' CRLs differ")
 	}
-	if len(a.manager.found) > 2*maxFull {
-		t.Errorf("%d certificates are in memory", len(a.manager.found))
+	if len(a.manager.matches.found) > 2*maxFull {
+		t.Errorf("%d certificates are in memory", len(a.manager.matches.found))
 	}
 }
 
@@ -384,15 +384,15 @@ func TestSearchForAddedRevocationsAgreesWithAFullOne(t *testing.T) {
 	}
 	must(0, w.issuance.Sequence())
 	w.refresh()
-	before := w.manager.found
+	before := w.manager.matches.found
 	w = w.restart()
 	w.refresh()
-	for s, c := range w.manager.found {
+	for s, c := range w.manager.matches.found {
 		if got, ok := before[s]; !ok || got.Revocation != c.Revocation {
 			t.Errorf("%s: found %v under revocation %d; want %d", s, ok, got.Revocation, c.Revocation)
 		}
 	}
-	if len(before) != len(w.manager.found) || len(before) == 0 {
-		t.Errorf("found %d, and %d after a restart", len(before), len(w.manager.found))
+	if len(before) != len(w.manager.matches.found) || len(before) == 0 {
+		t.Errorf("found %d, and %d after a restart", len(before), len(w.manager.matches.found))
 	}
 }

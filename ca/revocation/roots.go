@@ -19,6 +19,14 @@ const (
 	rootOpenTimeout = 30 * time.Second
 )
 
+// rootCRLs signs the CRLs of roots.
+type rootCRLs struct {
+	config *Config
+
+	byID map[string]rootCRL
+	wait time.Duration // the constant rootWait, which tests shorten
+}
+
 // rootCRL is the state of one root's CRL.
 type rootCRL struct {
 	signed
@@ -34,16 +42,16 @@ type rootAttempt struct {
 	err  error
 }
 
-// rootCRLs returns the CRLs of the roots whose keys this CA has, for verifiers that check the whole chain. They are
+// update returns the CRLs of the roots whose keys this CA has, for verifiers that check the whole chain. They are
 // empty: a compromised issuer rotates its root, and listing it would reject workloads before they are re-issued.
 //
 // A root's key signs only at half of its CRL's lifetime, not for each revocation. Its failure is logged, and a
-// key that hangs delays the other CRLs only once. Caller holds mu.
-func (m *Manager) rootCRLs(
-	ctx context.Context, doc *document.Document, issuers []authority.CRLSigner, now time.Time,
+// key that hangs delays the other CRLs only once.
+func (k *rootCRLs) update(
+	ctx context.Context, doc *document.Document, l *listing, issuers []authority.CRLSigner, now time.Time,
 ) (lists [][]byte) {
 	next := map[string]rootCRL{}
-	for _, a := range doc.Of(m.config.Domain).Authorities {
+	for _, a := range doc.Of(k.config.Domain).Authorities {
 		if a.Kind != document.KindRoot || !a.HasKey() {
 			continue
 		}
@@ -53,39 +61,37 @@ func (m *Manager) rootCRLs(
 			slices.ContainsFunc(issuers, func(s authority.CRLSigner) bool { return pki.SameCA(s.Chain[0], cert) }) {
 			continue
 		}
-		r := m.roots[a.ID]
-		if r.nextUpdate.After(m.listing.Until) && r.number != m.listing.Number { // it may be dated in the future
+		r := k.byID[a.ID]
+		if r.nextUpdate.After(l.Until) && r.number != l.Number { // it may be dated in the future
 			r.signed = signed{}
 		}
 		// A new CRL needs a new number, must be able to last longer, and is due once half of the lifetime is left.
-		due := r.number != m.listing.Number && r.nextUpdate.Before(cert.NotAfter) &&
-			r.nextUpdate.Sub(now) < m.listing.Until.Sub(m.listing.Time)/2
+		due := r.number != l.Number && r.nextUpdate.Before(cert.NotAfter) &&
+			r.nextUpdate.Sub(now) < l.Until.Sub(l.Time)/2
 		if due && r.attempt == nil && now.Sub(r.failed) >= reviewEvery {
-			r.attempt = m.signRoot(ctx, doc, a.ID)
-			r.slow = r.slow || !r.attempt.wait(ctx, m.rootWait)
+			r.attempt = k.start(ctx, doc, l, a.ID)
+			r.slow = r.slow || !r.attempt.wait(ctx, k.wait)
 		}
 		if r.attempt != nil {
-			r = m.collect(r, a.ID, now)
+			r = k.collect(r, a.ID, now)
 		}
 		if next[a.ID] = r; now.Before(r.nextUpdate) {
 			lists = append(lists, r.der)
 		}
 	}
-	m.roots = next
+	k.byID = next
 	return lists
 }
 
-// signRoot starts to sign a root's CRL with the number and times of the current listing, so that replicas agree on the
+// start starts to sign a root's CRL with the number and times of a listing, so that replicas agree on the
 // content of each number. It works in the background, because a key store may ignore the context and never return.
-// Caller holds mu.
-func (m *Manager) signRoot(ctx context.Context, doc *document.Document, id string) *rootAttempt {
+func (k *rootCRLs) start(ctx context.Context, doc *document.Document, at *listing, id string) *rootAttempt {
 	a := &rootAttempt{done: make(chan struct{})}
-	at := m.listing
 	go func() {
 		defer close(a.done)
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), rootOpenTimeout)
 		defer cancel()
-		root, err := m.config.Authority.CRLs.RootSigner(ctx, doc, id)
+		root, err := k.config.Authority.CRLs.RootSigner(ctx, doc, id)
 		a.err = err
 		if err == nil {
 			a.crl, a.err = signCRL(ctx, root, at.request(root))
@@ -102,7 +108,7 @@ func (a *rootAttempt) wait(ctx context.Context, limit time.Duration) bool {
 }
 
 // collect applies the result of a root's attempt, if it has finished.
-func (m *Manager) collect(r rootCRL, id string, now time.Time) rootCRL {
+func (k *rootCRLs) collect(r rootCRL, id string, now time.Time) rootCRL {
 	select {
 	case <-r.attempt.done:
 	default:
@@ -112,7 +118,7 @@ func (m *Manager) collect(r rootCRL, id string, now time.Time) rootCRL {
 		return rootCRL{signed: r.attempt.crl}
 	}
 	if r.failed.IsZero() {
-		m.config.Logger.Warn("cannot sign a root's CRL, which nginx and libpq need; retrying",
+		k.config.Logger.Warn("cannot sign a root's CRL, which nginx and libpq need; retrying",
 			"root", id, "reason", r.attempt.err.Error())
 	}
 	r.failed = now

@@ -45,7 +45,7 @@ func TestRootCRL(t *testing.T) {
 	crl := must(x509.ParseRevocationList(first.RootCRLs[0]))
 	issuers := must(x509.ParseRevocationList(first.CRLs[0]))
 	if err := crl.CheckSignatureFrom(must(root.X509())); err != nil || crl.Number.Cmp(issuers.Number) != 0 ||
-		crl.NextUpdate.Unix() != w.manager.listing.Until.Unix() { // the issuer's own end may cut its CRL shorter
+		crl.NextUpdate.Unix() != w.manager.numbers.listing.Until.Unix() { // the issuer's own end may cut its CRL shorter
 		t.Errorf("CRL %s until %s: %v", crl.Number, crl.NextUpdate, err)
 	}
 	if !bytes.Contains(must(os.ReadFile(filepath.Join(w.dir, "audit.jsonl"))), []byte(`"issuer":"`+root.ID+`"`)) {
@@ -57,7 +57,7 @@ func TestRootCRL(t *testing.T) {
 		t.Error("a revocation used the root's key")
 	}
 	later := func(d time.Duration) [][]byte {
-		return w.manager.rootCRLs(t.Context(), w.authority.Document(), nil, time.Now().Add(d))
+		return w.manager.rootCRLs.update(t.Context(), w.authority.Document(), w.manager.numbers.listing, nil, time.Now().Add(d))
 	}
 	store.locked = root.KeyRef
 	if lists := later(crlLifetime * 2 / 3); len(lists) != 1 || !bytes.Equal(lists[0], crl.Raw) {
@@ -100,7 +100,7 @@ func TestHangingRootKeyDoesNotBlockRevocations(t *testing.T) {
 	root := must(w.authority.Document().Active(td, document.KindRoot))
 	store.hanging = root.KeyRef
 	if !process.Full() {
-		w.manager.rootWait = time.Millisecond
+		w.manager.rootCRLs.wait = time.Millisecond
 	}
 	release := sync.OnceFunc(func() { close(store.release) })
 	defer release()
@@ -108,7 +108,7 @@ func TestHangingRootKeyDoesNotBlockRevocations(t *testing.T) {
 		t.Fatalf("%d CRLs of roots and %d of issuers", len(first.RootCRLs), len(first.CRLs))
 	}
 	review := func() [][]byte {
-		return w.manager.rootCRLs(t.Context(), w.authority.Document(), nil, time.Now().Add(2*reviewEvery))
+		return w.manager.rootCRLs.update(t.Context(), w.authority.Document(), w.manager.numbers.listing, nil, time.Now().Add(2*reviewEvery))
 	}
 	leaf := w.issue(web, "a")
 	w.revoke(document.Predicate{Serial: serial(leaf)})
@@ -117,7 +117,7 @@ func TestHangingRootKeyDoesNotBlockRevocations(t *testing.T) {
 	}
 
 	release()
-	<-w.manager.roots[root.ID].attempt.done
+	<-w.manager.rootCRLs.byID[root.ID].attempt.done
 	if lists := review(); len(lists) != 1 || store.opened.Load() != 1 {
 		t.Errorf("%d CRLs of roots after %d uses of the key; want the late one", len(lists), store.opened.Load())
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/issuelog"
 	"github.com/chancery-project/chancery/ca/issuelog/verify"
+	"github.com/chancery-project/chancery/internal/clock"
 )
 
 // errNoLog means that the predicate cannot be resolved.
@@ -20,7 +21,13 @@ var errNoLog = errors.New(
 		"config, run `chancery authority init` once, and start the server; certificates issued after that can " +
 		"be revoked this way. Revoking a serial or an identity needs no log")
 
-// search is one pass over an issuance log. It changes nothing in the Manager.
+// searcher reads issuance logs. It has no state, so it needs no lock.
+type searcher struct {
+	config *Config
+	limits *crlLimits
+}
+
+// search is one pass over an issuance log. It changes nothing.
 type search struct {
 	all    *Predicates // the revocations that certificates are attributed to
 	wanted *Predicates // only the entries that these may match are decoded
@@ -38,20 +45,31 @@ type search struct {
 // readsRenewals reports whether the search decodes every renewal by certificate.
 func (s *search) readsRenewals() bool { return s.renewals && len(s.ancestors) > 0 }
 
+// sequence makes the entries that are still in the log's journal searchable.
+func (w *searcher) sequence() error {
+	if w.config.Issuance == nil {
+		return nil
+	}
+	if err := w.config.Issuance.Sequence(); err != nil {
+		return fmt.Errorf("finding revoked certificates: %w", err)
+	}
+	return nil
+}
+
 // scan calls each for the matching certificates in this replica's log, from an index on. It compares only times.
-func (m *Manager) scan(
+func (w *searcher) scan(
 	ctx context.Context, p *Predicates, from int64, since time.Time, each func(Certificate) error,
 ) (int64, error) {
 	found := func(_ int64, c Certificate) error { return each(c) }
-	return m.searchOwnLog(ctx, search{
+	return w.searchOwnLog(ctx, search{
 		all: p, wanted: p, from: from, since: since, each: found, ancestors: p.ancestors, renewals: true,
 	})
 }
 
 // searchOwnLog searches this replica's log, if it has one, and returns its size. It skips the bundles (files of 256
 // entries) whose certificates have expired, unless they hold a revoked serial or may hold a needed renewal.
-func (m *Manager) searchOwnLog(ctx context.Context, s search) (int64, error) {
-	log := m.config.Issuance
+func (w *searcher) searchOwnLog(ctx context.Context, s search) (int64, error) {
+	log := w.config.Issuance
 	if log == nil || len(s.all.All) == 0 {
 		return 0, nil
 	}
@@ -61,14 +79,14 @@ func (m *Manager) searchOwnLog(ctx context.Context, s search) (int64, error) {
 			named[*at.Entry/issuelog.TileWidth] = true
 		}
 	}
-	renewed := m.renewalsSince(s.since)
+	renewed := w.renewalsSince(s.since)
 	s.skip = func(bundle int64) bool {
 		if s.readsRenewals() && log.MayHaveRenewals(bundle) && !log.Expired(bundle, renewed) {
 			return false
 		}
 		return len(s.wanted.All) == 0 || (!named[bundle] && log.Expired(bundle, s.since.Add(-expiryGrace)))
 	}
-	return m.searchLog(ctx, log.Dir(), log.PublicKey(), s)
+	return w.searchLog(ctx, log.Dir(), log.PublicKey(), s)
 }
 
 // keptDivisor limits the part of a CRL's room that goes to the certificates of issuers that are kept for an undo. Other
@@ -83,7 +101,7 @@ func keptForUndo(s *document.DomainState, issuer string) bool {
 }
 
 // searchLog searches the log with this directory and public key, and returns how many entries it has.
-func (m *Manager) searchLog(ctx context.Context, dir, key string, s search) (int64, error) {
+func (w *searcher) searchLog(ctx context.Context, dir, key string, s search) (int64, error) {
 	r, err := verify.OpenReader(dir, key)
 	if err == nil && s.from == 0 {
 		s.from, err = r.IndexOf(time.Now().Add(-ca.LeafTTLLimit - time.Hour)) // the hour allows for clock adjustments
@@ -92,15 +110,15 @@ func (m *Manager) searchLog(ctx context.Context, dir, key string, s search) (int
 		return 0, fmt.Errorf("finding revoked certificates: %w", err)
 	}
 	alive := s.since.Add(-expiryGrace)
-	renewed := m.renewalsSince(s.since)
+	renewed := w.renewalsSince(s.since)
 	q := verify.Query{From: s.from, Skip: s.skip, Keep: func(raw []byte) bool {
 		return s.wanted.MayMatch(raw, alive) || (s.readsRenewals() && audit.HasRenewal(raw) && !expiredBy(raw, renewed))
 	}}
 	descendants := ancestors{} // the renewals found in this pass; each is logged after its parent
-	doc := m.config.Authority.Document()
-	state := doc.Of(m.config.Domain)
+	doc := w.config.Authority.Document()
+	state := doc.Of(w.config.Domain)
 	issuers := issuersOf(state, doc.Imported)
-	spare := m.maxEntries / keptDivisor
+	spare := w.limits.maxEntries / keptDivisor
 	err = r.Search(ctx, q, func(f verify.Found) error {
 		e := f.Entry
 		if e.Event != audit.Intent || e.NotAfter == nil {
@@ -135,3 +153,16 @@ func (m *Manager) searchLog(ctx context.Context, dir, key string, s search) (int
 	}
 	return r.Checkpoint.Size, nil
 }
+
+// renewalSpan returns the longest time from a token to the expiry of a certificate that was renewed from it, directly
+// or not.
+func (w *searcher) renewalSpan(now time.Time) time.Duration {
+	last := now.Add(ca.DefaultMaxTTL)
+	for _, l := range w.config.Authority.Document().Logs {
+		last = clock.Later(clock.Later(last, l.Until), now.Add(time.Duration(l.MaxTTL)*time.Second))
+	}
+	return last.Sub(now) + max(w.config.RenewalAge, defaultRenewalAge)
+}
+
+// renewalsSince returns the earliest expiry of a certificate that can have a valid one among its descendants.
+func (w *searcher) renewalsSince(now time.Time) time.Time { return now.Add(-w.renewalSpan(now)) }

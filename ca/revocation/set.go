@@ -27,7 +27,7 @@ type Set struct {
 	complete   bool                         // false until the issuance log was read after a start
 	behind     map[uint32]bool              // IDs of logs whose revoked serials are not all known
 	predicates *Predicates                  // applied directly to certificates from those logs
-	ancestors  ancestors                    // see Manager.ancestors
+	ancestors  ancestors                    // see ancestry.ancestors
 	others     func(*x509.Certificate) bool // see Including
 }
 

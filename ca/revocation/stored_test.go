@@ -43,7 +43,7 @@ func TestAFloodDoesNotFillTheDocument(t *testing.T) {
 		c.Plugged = &authority.Plugged{Dir: filepath.Join(dir, "cacerts"), Layout: plugged.CACerts}
 	}
 	a := f.open("a")
-	a.manager.maxSmall = 20
+	a.manager.limits.maxSmall = 20
 	f.converge()
 	flood := a.seedFor(flooder, 1000, day)
 	others := a.seedFor(web, 2, time.Hour)
@@ -56,7 +56,7 @@ func TestAFloodDoesNotFillTheDocument(t *testing.T) {
 		t.Errorf("the CRLs lack %d certificates", lacking(short, flood, others))
 	}
 	kept := serialsOn([][]byte{must(a.authority.Document().Active(td, document.KindIssuer)).CRL})
-	if len(kept) != a.manager.maxSmall || lacking(kept, others) > 0 {
+	if len(kept) != a.manager.limits.maxSmall || lacking(kept, others) > 0 {
 		t.Errorf("the stored CRL has %d entries, and lacks %d of the other identity", len(kept), lacking(kept, others))
 	}
 }

@@ -42,7 +42,7 @@ func TestCertificateOfALostIssuerIsOnNoCRL(t *testing.T) {
 	if got := strings.Join(w.manager.stale, "; "); !strings.Contains(got, "no CRL can list 1 certificate") {
 		t.Errorf("without the issuer, the state says %q", got)
 	}
-	if got := w.manager.orphans(signers, cert.NotAfter.Add(time.Second)); len(got) > 0 {
+	if got := w.manager.collector.orphans(signers, cert.NotAfter.Add(time.Second)); len(got) > 0 {
 		t.Errorf("after the certificate's expiry: %q", got)
 	}
 	earlier := time.Now().Add(-time.Hour)
@@ -68,8 +68,8 @@ func TestCertificateOfALostIssuerIsOnNoCRL(t *testing.T) {
 		{"began before it, and retires another issuer", retiring(document.Rotation{Started: earlier}), 1},
 		{"has returned to its root", retiring(document.Rotation{Started: later, Back: true}), 1},
 	} {
-		w.manager.issuers = c.issuers
-		if got := w.manager.orphans(signers, time.Now()); len(got) != c.want {
+		w.manager.loaded.issuers = c.issuers
+		if got := w.manager.collector.orphans(signers, time.Now()); len(got) != c.want {
 			t.Errorf("with a root rotation that %s: %q; want %d", c.rotation, got, c.want)
 		}
 	}

@@ -10,7 +10,7 @@ import (
 )
 
 func TestEndpointEmptiesAWithdrawnTrustDomain(t *testing.T) {
-	s := newWorld(t).server("a", nil)
+	s := newPartnership(t).server("a", nil)
 	d := s.Controller
 	target := pkitest.Must(trust.ParseDomain("target.example"))
 	err := d.config.Authority.Change(t.Context(), func(next *document.Document) error {

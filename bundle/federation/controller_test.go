@@ -32,9 +32,8 @@ import (
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/authority"
+	"github.com/chancery-project/chancery/ca/catest"
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/ca/keys"
-	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/internal/task"
 	"github.com/chancery-project/chancery/test/wait"
 	"github.com/chancery-project/chancery/trust"
@@ -47,30 +46,27 @@ var (
 	partner = must(trust.ParseDomain("b.example"))
 )
 
-// world is a store shared by several servers, and a federated trust domain with a bundle endpoint.
-type world struct {
-	t      *testing.T
-	store  store.Store
-	sealer *keys.Sealer
-	web    string // URL of the endpoint
-	pool   string // file with the root that verifies the endpoint's certificate
-	asked  atomic.Int32
+// partnership is a CA with several servers, and a federated trust domain with a bundle endpoint.
+type partnership struct {
+	t     *testing.T
+	ca    *catest.CA
+	web   string // URL of the endpoint
+	pool  string // file with the root that verifies the endpoint's certificate
+	asked atomic.Int32
 
 	mu    sync.Mutex
 	shown *trust.Bundle
 }
 
-func newWorld(t *testing.T) *world {
-	w := &world{t: t, sealer: must(keys.CreateSealer(filepath.Join(t.TempDir(), "key")))}
-	w.store = must(store.CreateSQLite(t.Context(), filepath.Join(t.TempDir(), "state.db")))
-	t.Cleanup(func() { w.store.Close() })
-	must(authority.Init(t.Context(), w.config("a"), "test"))
+func newPartnership(t *testing.T) *partnership {
+	w := &partnership{t: t, ca: catest.New(t)}
+	w.ca.Open("a").Close()
 	w.show(7, root("first"))
 	return w
 }
 
 // serve starts the endpoint. It uses the network, so it cannot run under synctest.
-func (w *world) serve() *world {
+func (w *partnership) serve() *partnership {
 	h := endpoint.New(endpoint.Config{RefreshHint: time.Minute, Logger: slog.New(slog.DiscardHandler), Bundles: func() ([]*spiffebundle.Bundle, error) {
 		w.mu.Lock()
 		defer w.mu.Unlock()
@@ -88,14 +84,14 @@ func (w *world) serve() *world {
 }
 
 // show makes the endpoint serve the roots with sequence number n.
-func (w *world) show(n uint64, roots ...*x509.Certificate) {
+func (w *partnership) show(n uint64, roots ...*x509.Certificate) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.shown = must(trust.NewBundle(partner, n, roots))
 }
 
 // json returns the served bundle in the SPIFFE format that an admin would import.
-func (w *world) json() []byte {
+func (w *partnership) json() []byte {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return must(spiffebundle.FromTrust(w.shown, 0).Marshal())
@@ -118,15 +114,6 @@ func root(name string) *x509.Certificate {
 	return c
 }
 
-func (w *world) config(name string) authority.Config {
-	log := must(audit.Open(filepath.Join(w.t.TempDir(), "audit.jsonl")))
-	w.t.Cleanup(func() { log.Close() })
-	return authority.Config{
-		Domain: own, Store: w.store, Sealer: w.sealer, Log: log, Logger: slog.New(slog.DiscardHandler), Replica: name,
-		Profiles: []*ca.Profile{must(ca.NewProfile("workload", ca.ProfileConfig{})), ca.ServerProfile()},
-	}
-}
-
 // server is one replica's controller and its dependencies.
 type server struct {
 	*Controller
@@ -137,21 +124,17 @@ type server struct {
 	err   error // of Open
 }
 
-// federated returns a config that federates with the world's endpoint.
-func (w *world) federated() []RelationshipConfig {
+// federated returns a config that federates with the partner's endpoint.
+func (w *partnership) federated() []RelationshipConfig {
 	return []RelationshipConfig{{TrustDomain: "b.example", URL: w.web, Profile: "https_web", Roots: w.pool}}
 }
 
-func (w *world) server(name string, all []RelationshipConfig, aliases ...trust.Domain) *server {
+func (w *partnership) server(name string, all []RelationshipConfig, aliases ...trust.Domain) *server {
 	w.t.Helper()
-	s := &server{audit: filepath.Join(w.t.TempDir(), "audit.jsonl"), reg: prometheus.NewRegistry()}
-	c := w.config(name)
-	s.log = must(audit.Open(s.audit))
-	c.Log = s.log
-	w.t.Cleanup(func() { s.log.Close() })
-	s.k = must(authority.Open(w.t.Context(), c))
+	r := w.ca.Open(name)
+	s := &server{k: r.Authority, log: r.Log, audit: r.AuditFile, reg: prometheus.NewRegistry()}
 	s.Controller, s.err = Open(Config{
-		Settings: must(Parse(all, nil, own, nil)), Domain: own, Aliases: aliases, Authority: s.k, Log: c.Log, Own: noCertificate{},
+		Settings: must(Parse(all, nil, own, nil)), Domain: own, Aliases: aliases, Authority: s.k, Log: r.Log, Own: noCertificate{},
 		ActorOf: func(context.Context) (string, error) { return "unix:test", nil }, RecordRead: func(string, string) {}, Logger: slog.New(slog.DiscardHandler), Metrics: s.reg,
 	})
 	return s
@@ -189,7 +172,7 @@ func (s *server) lines(t *testing.T, text string) int {
 // TestLeaderPolls checks that only the leader polls, that other replicas get the bundle it stored, and that any replica
 // serves the admin RPCs.
 func TestLeaderPolls(t *testing.T) {
-	w := newWorld(t).serve()
+	w := newPartnership(t).serve()
 	a := w.server("a", w.federated())
 	b := w.server("b", w.federated())
 	if !a.k.TakeLease(t.Context()) {
@@ -245,7 +228,7 @@ func TestLeaderPolls(t *testing.T) {
 
 // TestUnknownAuthority checks that an unknown authority makes even a follower fetch and store the federated bundle.
 func TestUnknownAuthority(t *testing.T) {
-	w := newWorld(t).serve()
+	w := newPartnership(t).serve()
 	b := w.server("b", w.federated())
 	b.run(t)
 	b.Unknown(own)
@@ -258,7 +241,7 @@ func TestUnknownAuthority(t *testing.T) {
 
 // If the audit log cannot be written, no bundle is trusted or removed, whoever requests it.
 func TestInvariant10AuditBeforeTrust(t *testing.T) {
-	w := newWorld(t).serve()
+	w := newPartnership(t).serve()
 	a := w.server("a", w.federated())
 	if !a.k.TakeLease(t.Context()) {
 		t.Fatal("a does not drive")
@@ -283,7 +266,7 @@ func TestInvariant10AuditBeforeTrust(t *testing.T) {
 
 // TestImport checks manual bundle imports and their errors.
 func TestImport(t *testing.T) {
-	w := newWorld(t).serve()
+	w := newPartnership(t).serve()
 	a := w.server("a", w.federated())
 	do := func(q *chanceryv1.ImportTrustRequest) (bool, error) {
 		resp, err := a.ImportTrust(t.Context(), q)
@@ -325,7 +308,7 @@ func TestImport(t *testing.T) {
 // TestD24OurDomainIsNotFederated checks that the CA's current and former trust domains and their aliases cannot be
 // federated, whether by import, fetch or config.
 func TestD24OurDomainIsNotFederated(t *testing.T) {
-	w := newWorld(t).serve()
+	w := newPartnership(t).serve()
 	alias := must(trust.ParseDomain("alias.example"))
 	a := w.server("a", w.federated(), alias)
 	must(0, a.k.Change(t.Context(), func(next *document.Document) error {
@@ -363,7 +346,7 @@ func TestD24OurDomainIsNotFederated(t *testing.T) {
 // TestBootstrap checks that the bootstrap file is used only until a bundle is stored, and that the stored bundle
 // survives a restart.
 func TestBootstrap(t *testing.T) {
-	w := newWorld(t)
+	w := newPartnership(t)
 	file := filepath.Join(t.TempDir(), "bootstrap.json")
 	if err := os.WriteFile(file, w.json(), 0o600); err != nil {
 		t.Fatal(err)
@@ -414,7 +397,7 @@ func TestBootstrap(t *testing.T) {
 // has been the leader for leaveAfter without interruption. Imported bundles are kept.
 func TestRelationshipThatLeft(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newPartnership(t)
 		a := w.server("a", nil)
 		must(0, a.k.Change(t.Context(), func(next *document.Document) error {
 			next.Federated = map[string]*document.FederatedDomain{
@@ -454,13 +437,13 @@ func TestRelationshipThatLeft(t *testing.T) {
 		cancel()
 		<-done
 		a.log.Close()
-		w.store.Close()
+		w.ca.Store.Close()
 	})
 }
 
 // TestMetrics checks the metrics that reveal a failing federation relationship.
 func TestMetrics(t *testing.T) {
-	w := newWorld(t).serve()
+	w := newPartnership(t).serve()
 	a := w.server("a", w.federated())
 	if err := a.peers.Load().poller.Refresh(t.Context(), partner); err != nil {
 		t.Fatal(err)
@@ -565,7 +548,7 @@ func TestExpiredCertificate(t *testing.T) {
 // TestEndpointOfAServer checks that the server serves its roots on the configured bundle endpoint. Before it has its
 // own SVID, this works with https_web, and connections fail with https_spiffe.
 func TestEndpointOfAServer(t *testing.T) {
-	w := newWorld(t)
+	w := newPartnership(t)
 	webCA, by := signed("ca", nil, nil, 24*time.Hour)
 	cert, key := signed("web", webCA, by, 24*time.Hour)
 	dir := t.TempDir()
@@ -608,10 +591,10 @@ func TestEndpointOfAServer(t *testing.T) {
 
 // TestMetricsWithAnInvalidJWTKey checks that the series of the local roots outlast a key that cannot be published.
 func TestMetricsWithAnInvalidJWTKey(t *testing.T) {
-	w := newWorld(t).serve()
+	w := newPartnership(t).serve()
 	a := w.server("a", w.federated())
 	must(0, a.k.Change(t.Context(), func(next *document.Document) error {
-		key := must(document.NewJWTKey(must(ca.GenerateKey(ca.P256)), own, w.sealer, time.Now()))
+		key := must(document.NewJWTKey(must(ca.GenerateKey(ca.P256)), own, w.ca.Sealer, time.Now()))
 		key.Public = []byte("damaged")
 		next.State(own).JWTKeys = []document.JWTKey{key}
 		return nil

@@ -12,7 +12,7 @@ import (
 func TestAnInheritedBundleLastsOnlyWhileSomethingRefreshesIt(t *testing.T) {
 	for name, configured := range map[string]bool{"the parent is gone": false, "the config fetches it": true} {
 		t.Run(name, func(t *testing.T) {
-			w := newWorld(t).serve()
+			w := newPartnership(t).serve()
 			var relations []RelationshipConfig
 			if configured {
 				relations = w.federated()

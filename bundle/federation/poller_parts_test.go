@@ -24,23 +24,23 @@ import (
 	"github.com/chancery-project/chancery/trust/spiffebundle"
 )
 
-// testCA is a root that signs in-process.
-type testCA struct {
+// webRoot is a root that signs in-process.
+type webRoot struct {
 	cert *x509.Certificate
 	key  crypto.Signer
 }
 
-func newCA(name string) testCA {
+func newCA(name string) webRoot {
 	key := pkitest.NewKey()
 	template := &x509.Certificate{
 		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: name}, NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(60 * 24 * time.Hour), IsCA: true,
 		BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign,
 	}
-	return testCA{pkitest.Sign(template, template, key.Public(), key), key}
+	return webRoot{pkitest.Sign(template, template, key.Public(), key), key}
 }
 
 // leaf signs a certificate for a name, an IP address or a SPIFFE ID.
-func (c testCA) leaf(names ...string) tls.Certificate {
+func (c webRoot) leaf(names ...string) tls.Certificate {
 	key := pkitest.NewKey()
 	template := &x509.Certificate{
 		SerialNumber: big.NewInt(2), NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(30 * 24 * time.Hour), KeyUsage: x509.KeyUsageDigitalSignature,
@@ -59,7 +59,7 @@ func (c testCA) leaf(names ...string) tls.Certificate {
 	return tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key}
 }
 
-func (c testCA) pool() (*x509.CertPool, error) {
+func (c webRoot) pool() (*x509.CertPool, error) {
 	p := x509.NewCertPool()
 	p.AddCert(c.cert)
 	return p, nil

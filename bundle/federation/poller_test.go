@@ -17,8 +17,8 @@ import (
 	"github.com/chancery-project/chancery/trust/spiffebundle"
 )
 
-// pollerWorld is a poller and one bundle endpoint per trust domain, on a fake clock.
-type pollerWorld struct {
+// pollerFixture is a poller and one bundle endpoint per trust domain, on a fake clock.
+type pollerFixture struct {
 	t       *testing.T
 	poller  *Poller
 	domains []trust.Domain
@@ -32,9 +32,9 @@ type pollerWorld struct {
 	take   func(trust.Domain, bool) error // if set, can make storing a bundle fail
 }
 
-// newPollerWorld creates an endpoint for each trust domain, and a poller that is not running yet.
-func newPollerWorld(t *testing.T, names ...string) *pollerWorld {
-	w := &pollerWorld{t: t, begun: time.Now(), polls: true, stored: map[trust.Domain]*spiffebundle.Bundle{}, asked: map[trust.Domain][]time.Duration{}, answer: map[trust.Domain]http.HandlerFunc{}}
+// newPollerFixture creates an endpoint for each trust domain, and a poller that is not running yet.
+func newPollerFixture(t *testing.T, names ...string) *pollerFixture {
+	w := &pollerFixture{t: t, begun: time.Now(), polls: true, stored: map[trust.Domain]*spiffebundle.Bundle{}, asked: map[trust.Domain][]time.Duration{}, answer: map[trust.Domain]http.HandlerFunc{}}
 	var clients []*Client
 	for _, name := range names {
 		td := must(trust.ParseDomain(name))
@@ -57,13 +57,13 @@ func newPollerWorld(t *testing.T, names ...string) *pollerWorld {
 	return w
 }
 
-func (w *pollerWorld) IsLeader() bool {
+func (w *pollerFixture) IsLeader() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.polls
 }
 
-func (w *pollerWorld) RefreshHint(td trust.Domain) (time.Duration, bool) {
+func (w *pollerFixture) RefreshHint(td trust.Domain) (time.Duration, bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if b := w.stored[td]; b != nil {
@@ -72,7 +72,7 @@ func (w *pollerWorld) RefreshHint(td trust.Domain) (time.Duration, bool) {
 	return 0, false
 }
 
-func (w *pollerWorld) Take(_ context.Context, r Relationship, b *spiffebundle.Bundle, polled bool) (bool, error) {
+func (w *pollerFixture) Take(_ context.Context, r Relationship, b *spiffebundle.Bundle, polled bool) (bool, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.take != nil {
@@ -86,19 +86,19 @@ func (w *pollerWorld) Take(_ context.Context, r Relationship, b *spiffebundle.Bu
 }
 
 // serve makes an endpoint serve a bundle with the given sequence number and refresh hint.
-func (w *pollerWorld) serve(td trust.Domain, n uint64, hint time.Duration) {
+func (w *pollerFixture) serve(td trust.Domain, n uint64, hint time.Duration) {
 	b := &spiffebundle.Bundle{Domain: td, Sequence: n, HasSequence: true, RefreshHint: hint}
 	w.set(td, write(must(b.Marshal())))
 }
 
-func (w *pollerWorld) set(td trust.Domain, h http.HandlerFunc) {
+func (w *pollerFixture) set(td trust.Domain, h http.HandlerFunc) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.answer[td] = h
 }
 
 // run runs the poller until script returns.
-func (w *pollerWorld) run(script func()) {
+func (w *pollerFixture) run(script func()) {
 	ctx, cancel := context.WithCancel(w.t.Context())
 	done := make(chan error)
 	go func() { done <- w.poller.Run(ctx) }()
@@ -110,14 +110,14 @@ func (w *pollerWorld) run(script func()) {
 }
 
 // times returns the times of an endpoint's requests.
-func (w *pollerWorld) times(td trust.Domain) []time.Duration {
+func (w *pollerFixture) times(td trust.Domain) []time.Duration {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return append([]time.Duration{}, w.asked[td]...)
 }
 
 // sequence returns the sequence number of the stored bundle, or 0 if there is none.
-func (w *pollerWorld) sequence(td trust.Domain) uint64 {
+func (w *pollerFixture) sequence(td trust.Domain) uint64 {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if b := w.stored[td]; b != nil {
@@ -126,14 +126,14 @@ func (w *pollerWorld) sequence(td trust.Domain) uint64 {
 	return 0
 }
 
-func (w *pollerWorld) count() int {
+func (w *pollerFixture) count() int {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return len(w.stored)
 }
 
 // between checks that the intervals between an endpoint's requests, starting at index from, are between least and most.
-func (w *pollerWorld) between(td trust.Domain, from int, least, most time.Duration) {
+func (w *pollerFixture) between(td trust.Domain, from int, least, most time.Duration) {
 	w.t.Helper()
 	at := w.times(td)
 	if len(at) < from+3 {
@@ -148,7 +148,7 @@ func (w *pollerWorld) between(td trust.Domain, from int, least, most time.Durati
 	}
 }
 
-func (w *pollerWorld) status(td trust.Domain) Status {
+func (w *pollerFixture) status(td trust.Domain) Status {
 	for _, s := range w.poller.Status() {
 		if s.Relationship.Domain == td {
 			return s
@@ -169,7 +169,7 @@ func TestPollsAtTheRefreshHint(t *testing.T) {
 		{365 * 24 * time.Hour, 54 * time.Minute, time.Hour},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			w := newPollerWorld(t, "b.example")
+			w := newPollerFixture(t, "b.example")
 			td := w.domains[0]
 			w.serve(td, 1, c.hint)
 			w.run(func() { time.Sleep(10 * c.most) })
@@ -193,7 +193,7 @@ func TestPollsAtTheRefreshHint(t *testing.T) {
 // last bundle is kept, and its status reports the failures.
 func TestFailureOfOne(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newPollerWorld(t, "b.example", "c.example", "d.example")
+		w := newPollerFixture(t, "b.example", "c.example", "d.example")
 		b := w.domains[0]
 		c := w.domains[1]
 		d := w.domains[2]
@@ -233,7 +233,7 @@ func TestFailureOfOne(t *testing.T) {
 // interval.
 func TestNothingYet(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newPollerWorld(t, "b.example")
+		w := newPollerFixture(t, "b.example")
 		w.set(w.domains[0], http.NotFound)
 		w.run(func() { time.Sleep(10 * time.Minute) })
 		w.between(w.domains[0], 0, 54*time.Second, time.Minute)
@@ -243,7 +243,7 @@ func TestNothingYet(t *testing.T) {
 // TestBundleThatIsNotTaken checks that a failure to store a bundle is reported and retried.
 func TestBundleThatIsNotTaken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newPollerWorld(t, "b.example")
+		w := newPollerFixture(t, "b.example")
 		w.take = func(trust.Domain, bool) error { return errors.New("the disk is full") }
 		w.run(func() { time.Sleep(10 * time.Minute) })
 		if s := w.status(w.domains[0]); s.Error != "the disk is full" || !s.LastSuccess.IsZero() || s.Failures < 5 {
@@ -256,7 +256,7 @@ func TestBundleThatIsNotTaken(t *testing.T) {
 // from the store neither counts as a failure nor speeds up polling.
 func TestOnlyTheLeaderPolls(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newPollerWorld(t, "b.example")
+		w := newPollerFixture(t, "b.example")
 		td := w.domains[0]
 		set := func(polls bool) { w.mu.Lock(); w.polls = polls; w.mu.Unlock() }
 		set(false)
@@ -299,7 +299,7 @@ func TestOnlyTheLeaderPolls(t *testing.T) {
 // fetch on any replica, at most once a minute, with backoff while the bundle is unchanged.
 func TestPollerFetchesForAnUnknownAuthority(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newPollerWorld(t, "b.example")
+		w := newPollerFixture(t, "b.example")
 		td := w.domains[0]
 		w.polls = false
 		w.run(func() {
@@ -357,7 +357,7 @@ func TestRefresh(t *testing.T) {
 		for i := range 20 {
 			names = append(names, fmt.Sprintf("d%d.example", i))
 		}
-		w := newPollerWorld(t, names...)
+		w := newPollerFixture(t, names...)
 		w.polls = false
 		w.take = func(_ trust.Domain, polled bool) error {
 			if polled {
@@ -394,7 +394,7 @@ func TestManyAtATime(t *testing.T) {
 		for i := range MaxRelationships {
 			names = append(names, fmt.Sprintf("d%d.example", i))
 		}
-		w := newPollerWorld(t, names...)
+		w := newPollerFixture(t, names...)
 		for _, td := range w.domains[:50] {
 			w.set(td, func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() })
 		}

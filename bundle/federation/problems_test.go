@@ -14,7 +14,7 @@ import (
 )
 
 func TestBundleWithoutAUsableKeyIsReported(t *testing.T) {
-	w := newWorld(t).serve()
+	w := newPartnership(t).serve()
 	a := w.server("a", w.federated())
 	for _, c := range []struct {
 		bundle   string
@@ -42,7 +42,7 @@ func aged(t *testing.T, lifetime, left time.Duration) *x509.Certificate {
 }
 
 func TestAnImportWithoutAUsableEntryChangesNothing(t *testing.T) {
-	w := newWorld(t)
+	w := newPartnership(t)
 	a := w.server("a", nil)
 	take := func(bundle []byte, older bool) error {
 		_, err := a.ImportTrust(t.Context(),
@@ -76,7 +76,7 @@ func TestAnImportWithoutAUsableEntryChangesNothing(t *testing.T) {
 
 func TestABundleIsReportedBeforeItsLastRootExpires(t *testing.T) {
 	const day = 24 * time.Hour
-	w := newWorld(t).serve()
+	w := newPartnership(t).serve()
 	a := w.server("a", w.federated())
 	imported := must(trust.ParseDomain("c.example"))
 	for i, c := range []struct {

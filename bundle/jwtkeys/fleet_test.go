@@ -4,14 +4,13 @@ import (
 	"context"
 	"crypto/ed25519"
 	"log/slog"
-	"path/filepath"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/ca/audit"
-	"github.com/chancery-project/chancery/ca/authority"
+	"github.com/chancery-project/chancery/ca/catest"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/replica"
@@ -56,21 +55,9 @@ func (m *member) JWTBehind(uint64) int             { return m.behind }
 func (m *member) Others() []statusrecord.Record    { return nil }
 
 func newFleet(t *testing.T) *fleet {
-	dir := t.TempDir()
-	st := must(store.CreateSQLite(t.Context(), filepath.Join(dir, "state.db")))
-	f := &fleet{
-		t: t, store: st, sealer: must(keys.ParseSealer(keys.NewSealingKey(), "")),
-		log: must(audit.Open(filepath.Join(dir, "audit.jsonl"))),
-	}
-	t.Cleanup(func() {
-		f.log.Close()
-		st.Close()
-		time.Sleep(time.Minute) // lets the bubble's remaining timers fire
-	})
-	must(authority.Init(t.Context(), authority.Config{
-		Domain: td, Store: st, Sealer: f.sealer, Log: f.log, Replica: "a", Logger: slog.New(slog.DiscardHandler),
-	}, "test"))
-	return f
+	t.Cleanup(func() { time.Sleep(time.Minute) }) // lets the bubble's remaining timers fire
+	c := catest.New(t)
+	return &fleet{t: t, store: c.Store, sealer: c.Sealer, log: c.Open("a").Log}
 }
 
 // add opens a replica. The one named a is the leader.

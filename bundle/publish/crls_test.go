@@ -20,13 +20,13 @@ import (
 
 func must[T any](v T, err error) T { return pkitest.Must(v, err) }
 
-type testCA struct {
+type crlSigner struct {
 	*x509.Certificate
 	key *ecdsa.PrivateKey
 }
 
-func newCA(name string, parent *testCA) *testCA {
-	c := &testCA{key: pkitest.NewKey(), Certificate: &x509.Certificate{
+func newCA(name string, parent *crlSigner) *crlSigner {
+	c := &crlSigner{key: pkitest.NewKey(), Certificate: &x509.Certificate{
 		Subject: pkix.Name{CommonName: name}, NotBefore: time.Now().Add(-time.Hour),
 		NotAfter: time.Now().Add(48 * time.Hour),
 		IsCA:     true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign | x509.KeyUsageCRLSign,
@@ -38,7 +38,7 @@ func newCA(name string, parent *testCA) *testCA {
 	return c
 }
 
-func (c *testCA) crl(validFor time.Duration, entries int) []byte {
+func (c *crlSigner) crl(validFor time.Duration, entries int) []byte {
 	l := &x509.RevocationList{Number: big.NewInt(1), ThisUpdate: c.NotBefore, NextUpdate: time.Now().Add(validFor)}
 	for i := range entries {
 		l.RevokedCertificateEntries = append(l.RevokedCertificateEntries,

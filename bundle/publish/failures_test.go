@@ -30,7 +30,7 @@ func TestMissingPermissions(t *testing.T) {
 	} {
 		t.Run(without, func(t *testing.T) {
 			t.Parallel()
-			w := newWorld(t, server(t), []*x509.Certificate{newRoot("one")}, func(w *world, c *WriterConfig) { c.REST, c.HTTP = account(t, w.Server, w.role(without)) })
+			w := newWriterFixture(t, server(t), []*x509.Certificate{newRoot("one")}, func(w *writerFixture, c *WriterConfig) { c.REST, c.HTTP = account(t, w.Server, w.role(without)) })
 			ns := w.namespace(true)
 			w.failing(want)
 			if len(w.publisher.Unpublished()) == 0 {
@@ -51,7 +51,7 @@ func TestBeta(t *testing.T) {
 	s := server(t, "--runtime-config=certificates.k8s.io/v1beta1/clustertrustbundles=true,certificates.k8s.io/v1/clustertrustbundles=false")
 	one := newRoot("one")
 	two := newRoot("two")
-	w := newWorld(t, s, []*x509.Certificate{one}, func(_ *world, c *WriterConfig) { c.ConfigMaps = nil })
+	w := newWriterFixture(t, s, []*x509.Certificate{one}, func(_ *writerFixture, c *WriterConfig) { c.ConfigMaps = nil })
 	has := func(roots string) {
 		t.Helper()
 		process.Eventually(t, process.Timeout, "it is published", func() error {
@@ -81,7 +81,7 @@ func TestAPIServerAway(t *testing.T) {
 	t.Cleanup(s.Stop)
 	one := newRoot("one")
 	two := newRoot("two")
-	w := newWorld(t, s, []*x509.Certificate{one})
+	w := newWriterFixture(t, s, []*x509.Certificate{one})
 	ns := w.namespace(true)
 	w.has(ns, w.names[0], "root-cert.pem", pemOf(one))
 	w.published()

@@ -52,9 +52,9 @@ func (r *signingRoot) sign(template *x509.Certificate, key crypto.PublicKey) *x5
 	return pkitest.Sign(template, r.Certificate, key, r.key)
 }
 
-// istioWorld is a world that replaces the CA of an istiod in namespace system. Namespace apps is selected.
-type istioWorld struct {
-	*world
+// istioFixture is a writerFixture that replaces the CA of an istiod in namespace system. Namespace apps is selected.
+type istioFixture struct {
+	*writerFixture
 	system, apps string
 	issuer       atomic.Pointer[signingRoot]
 	issued       atomic.Int64
@@ -62,12 +62,12 @@ type istioWorld struct {
 	progress     atomic.Pointer[IstioProgress]
 }
 
-// newIstioWorld calls before once the namespaces exist, and then starts the publisher.
-func newIstioWorld(t *testing.T, root *signingRoot, before func(*istioWorld)) *istioWorld {
-	x := new(istioWorld)
+// newIstioFixture calls before once the namespaces exist, and then starts the publisher.
+func newIstioFixture(t *testing.T, root *signingRoot, before func(*istioFixture)) *istioFixture {
+	x := new(istioFixture)
 	x.issuer.Store(root)
-	newWorld(t, server(t), []*x509.Certificate{root.Certificate}, func(w *world, c *WriterConfig) {
-		x.world = w
+	newWriterFixture(t, server(t), []*x509.Certificate{root.Certificate}, func(w *writerFixture, c *WriterConfig) {
+		x.writerFixture = w
 		x.system = w.namespace(false)
 		x.apps = w.namespace(true)
 		before(x)
@@ -105,13 +105,13 @@ func newIstioWorld(t *testing.T, root *signingRoot, before func(*istioWorld)) *i
 	return x
 }
 
-func (x *istioWorld) await(what string, cond func() error) {
+func (x *istioFixture) await(what string, cond func() error) {
 	x.t.Helper()
 	process.Eventually(x.t, process.Timeout, what, cond)
 }
 
 // certificate waits until the Secret holds a valid key pair other than old.
-func (x *istioWorld) certificate(old *x509.Certificate) (leaf *x509.Certificate) {
+func (x *istioFixture) certificate(old *x509.Certificate) (leaf *x509.Certificate) {
 	x.t.Helper()
 	x.await("istiod has a new certificate", func() error {
 		s, err := x.Client.CoreV1().Secrets(x.system).Get(x.t.Context(), istiodSecret, metav1.GetOptions{})
@@ -127,7 +127,7 @@ func (x *istioWorld) certificate(old *x509.Certificate) (leaf *x509.Certificate)
 	return leaf
 }
 
-func (x *istioWorld) reports(what string, ok func(*IstioProgress) bool) {
+func (x *istioFixture) reports(what string, ok func(*IstioProgress) bool) {
 	x.t.Helper()
 	x.await(what, func() error {
 		if p := x.progress.Load(); p == nil || !ok(p) {
@@ -138,7 +138,7 @@ func (x *istioWorld) reports(what string, ok func(*IstioProgress) bool) {
 }
 
 // pod creates a pod beside istiod and returns a function that deletes it.
-func (x *istioWorld) pod(p *corev1.Pod) (remove func()) {
+func (x *istioFixture) pod(p *corev1.Pod) (remove func()) {
 	p.Namespace = x.system
 	p.Spec.ServiceAccountName = "istiod"
 	p.Spec.Containers = []corev1.Container{{Name: "discovery", Image: "example.invalid/pilot"}}
@@ -150,7 +150,7 @@ func (x *istioWorld) pod(p *corev1.Pod) (remove func()) {
 	}
 }
 
-func (x *istioWorld) istiodWrites(roots string) {
+func (x *istioFixture) istiodWrites(roots string) {
 	for _, ns := range []string{x.system, x.apps} {
 		must(x.Client.CoreV1().ConfigMaps(ns).Create(x.t.Context(), &corev1.ConfigMap{
 			ObjectMeta: metav1.ObjectMeta{Name: istioRoots}, Data: map[string]string{istioRootsKey: roots},
@@ -162,7 +162,7 @@ func TestIstiodCertificate(t *testing.T) {
 	t.Parallel()
 	first := newSigningRoot("first")
 	second := newSigningRoot("second")
-	x := newIstioWorld(t, first, func(x *istioWorld) { x.age.Store(int64(25 * time.Minute)) })
+	x := newIstioFixture(t, first, func(x *istioFixture) { x.age.Store(int64(25 * time.Minute)) })
 	x.await("a certificate past a third of its lifetime is renewed", func() error {
 		if left := time.Until(x.certificate(nil).NotAfter); left < 50*time.Minute {
 			return fmt.Errorf("it expires in %s", left)
@@ -225,7 +225,7 @@ func TestIstioConfigMapsWaitForIstiod(t *testing.T) {
 	root := newSigningRoot("root")
 	theirs := "\n" + pemOf(root.Certificate)
 	var removeIstiod func()
-	x := newIstioWorld(t, root, func(x *istioWorld) {
+	x := newIstioFixture(t, root, func(x *istioFixture) {
 		x.istiodWrites(theirs)
 		removeIstiod = x.pod(&corev1.Pod{
 			ObjectMeta: metav1.ObjectMeta{Name: "istiod-1", Labels: map[string]string{"app": "istiod"}},
@@ -265,7 +265,7 @@ func TestIstioConfigMapsWaitForIstiod(t *testing.T) {
 func TestIstioUnderAnotherCAIsLeftAlone(t *testing.T) {
 	t.Parallel()
 	theirs := pemOf(newRoot("istiod"))
-	x := newIstioWorld(t, newSigningRoot("ours"), func(x *istioWorld) { x.istiodWrites(theirs) })
+	x := newIstioFixture(t, newSigningRoot("ours"), func(x *istioFixture) { x.istiodWrites(theirs) })
 	x.failing("proxies would not trust it", "pilot-discovery manages it")
 	x.reports("rotations wait", func(p *IstioProgress) bool { return p.Generation == 0 })
 	x.has(x.apps, istioRoots, istioRootsKey, theirs)

@@ -56,7 +56,7 @@ func TestEditsDuringTheLead(t *testing.T) {
 	t.Parallel()
 	one := newRoot("one")
 	two := newRoot("two")
-	w := newWorld(t, server(t), []*x509.Certificate{one}, func(_ *world, c *WriterConfig) {
+	w := newWriterFixture(t, server(t), []*x509.Certificate{one}, func(_ *writerFixture, c *WriterConfig) {
 		c.Lead = time.Hour
 		c.ConfigMaps = nil
 	})

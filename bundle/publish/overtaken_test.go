@@ -41,7 +41,7 @@ func TestDeletedBeforeTheWriteIsAnswered(t *testing.T) {
 			t.Parallel()
 			root := newRoot("one")
 			late := lateAnswers{release: make(chan struct{})}
-			w := newWorld(t, server(t), []*x509.Certificate{root}, func(w *world, c *WriterConfig) {
+			w := newWriterFixture(t, server(t), []*x509.Certificate{root}, func(w *writerFixture, c *WriterConfig) {
 				late.name = w.names[0]
 				if resource == trustBundles {
 					late.name = BundleName(w.signer, Live)

@@ -17,9 +17,9 @@ import (
 )
 
 // renamed stops w, and publishes the same objects under another manager.
-func (w *world) renamed(manager string, lead time.Duration, roots ...*x509.Certificate) *world {
+func (w *writerFixture) renamed(manager string, lead time.Duration, roots ...*x509.Certificate) *writerFixture {
 	w.stop()
-	return newWorld(w.t, w.Server, roots, func(next *world, c *WriterConfig) {
+	return newWriterFixture(w.t, w.Server, roots, func(next *writerFixture, c *WriterConfig) {
 		*c = w.publisher.config
 		c.Authority = next
 		c.Metrics = next.registry
@@ -41,7 +41,7 @@ func TestFormerManagers(t *testing.T) {
 	var pin atomic.Value
 	pin.Store("0123")
 	root := newRoot("one")
-	w := newWorld(t, server(t), []*x509.Certificate{root}, func(w *world, c *WriterConfig) {
+	w := newWriterFixture(t, server(t), []*x509.Certificate{root}, func(w *writerFixture, c *WriterConfig) {
 		c.Pin = changingPin{&pin}
 		c.ConfigMaps[w.names[1]] = append(c.ConfigMaps[w.names[1]],
 			Key{key, func(c Contents) string { return c.Pin }})
@@ -81,7 +81,7 @@ func TestFormerManagers(t *testing.T) {
 
 func TestIstioObjectsOfAFormerManager(t *testing.T) {
 	t.Parallel()
-	x := newIstioWorld(t, newSigningRoot("first"), func(*istioWorld) {})
+	x := newIstioFixture(t, newSigningRoot("first"), func(*istioFixture) {})
 	leaf := x.certificate(nil)
 	x.stop()
 	second := newSigningRoot("second")
@@ -97,7 +97,7 @@ func TestOnlyEssentialCopiesOfOthersHoldARotation(t *testing.T) {
 	root := newRoot("one")
 	stale := pemOf(newRoot("stale"))
 	var agents, excluded, tenant, immutable string
-	w := newWorld(t, server(t), []*x509.Certificate{root}, func(w *world, c *WriterConfig) {
+	w := newWriterFixture(t, server(t), []*x509.Certificate{root}, func(w *writerFixture, c *WriterConfig) {
 		create := func(selected bool, key string) string {
 			ns := w.namespace(selected)
 			must(w.Client.CoreV1().ConfigMaps(ns).Create(t.Context(), &corev1.ConfigMap{

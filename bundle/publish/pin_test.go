@@ -15,7 +15,7 @@ func TestPinIsPublishedOnlyWhileThereIsOne(t *testing.T) {
 	var pin atomic.Value
 	pin.Store("")
 	root := newRoot("one")
-	w := newWorld(t, server(t), []*x509.Certificate{root}, func(w *world, c *WriterConfig) {
+	w := newWriterFixture(t, server(t), []*x509.Certificate{root}, func(w *writerFixture, c *WriterConfig) {
 		c.Pin = changingPin{&pin}
 		c.ConfigMaps[w.names[1]] = append(c.ConfigMaps[w.names[1]],
 			Key{key, func(c Contents) string { return c.Pin }})

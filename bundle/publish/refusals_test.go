@@ -21,7 +21,7 @@ func TestNamespaceRefusesConfigMaps(t *testing.T) {
 	t.Parallel()
 	one := newRoot("one")
 	two := newRoot("two")
-	w := newWorld(t, server(t), []*x509.Certificate{one})
+	w := newWriterFixture(t, server(t), []*x509.Certificate{one})
 	w.denyReservedNamespaces()
 	open := w.namespace(true)
 	reserved := w.namespace(false)
@@ -42,13 +42,13 @@ func TestNamespaceRefusesConfigMaps(t *testing.T) {
 	}
 }
 
-func (w *world) addLabel(ns, key string) {
+func (w *writerFixture) addLabel(ns, key string) {
 	patch := `{"metadata": {"labels": {"` + key + `": "` + w.label + `"}}}`
 	must(w.Client.CoreV1().Namespaces().Patch(w.t.Context(), ns, types.MergePatchType, []byte(patch), metav1.PatchOptions{}))
 }
 
 // denyReservedNamespaces installs the admission policy on which reserve relies.
-func (w *world) denyReservedNamespaces() {
+func (w *writerFixture) denyReservedNamespaces() {
 	api := w.Client.AdmissionregistrationV1()
 	meta := metav1.ObjectMeta{Name: w.label}
 	must(api.ValidatingAdmissionPolicies().Create(w.t.Context(), &admissionv1.ValidatingAdmissionPolicy{
@@ -73,7 +73,7 @@ func (w *world) denyReservedNamespaces() {
 }
 
 // reserve returns once the namespace refuses ConfigMaps.
-func (w *world) reserve(ns string) {
+func (w *writerFixture) reserve(ns string) {
 	w.addLabel(ns, "reserved")
 	process.Eventually(w.t, process.Timeout, ns+" refuses ConfigMaps", func() error {
 		_, err := w.Client.CoreV1().ConfigMaps(ns).Create(w.t.Context(),

@@ -25,7 +25,7 @@ func TestPublish(t *testing.T) {
 	t.Parallel()
 	one := newRoot("one")
 	two := newRoot("two")
-	w := newWorld(t, server(t), []*x509.Certificate{one})
+	w := newWriterFixture(t, server(t), []*x509.Certificate{one})
 	in := w.namespace(true)
 	out := w.namespace(false)
 	w.has(in, w.names[0], "root-cert.pem", pemOf(one))
@@ -102,7 +102,7 @@ func TestCanaryThenLive(t *testing.T) {
 	two := newRoot("two")
 	const lead = 8 * time.Second
 	s := server(t)
-	w := newWorld(t, s, []*x509.Certificate{one}, func(_ *world, c *WriterConfig) {
+	w := newWriterFixture(t, s, []*x509.Certificate{one}, func(_ *writerFixture, c *WriterConfig) {
 		c.Lead = lead
 		c.ConfigMaps = nil
 	})
@@ -142,7 +142,7 @@ func TestD24OwnRootsOnly(t *testing.T) {
 	t.Parallel()
 	one := newRoot("one")
 	two := newRoot("two")
-	w := newWorld(t, server(t), []*x509.Certificate{one})
+	w := newWriterFixture(t, server(t), []*x509.Certificate{one})
 	ns := w.namespace(true)
 	w.has(ns, w.names[0], "root-cert.pem", pemOf(one))
 	other := must(trust.ParseDomain("new.example"))
@@ -165,7 +165,7 @@ func TestD24OwnRootsOnly(t *testing.T) {
 func TestNobodyFights(t *testing.T) {
 	t.Parallel()
 	one := newRoot("one")
-	w := newWorld(t, server(t), []*x509.Certificate{one})
+	w := newWriterFixture(t, server(t), []*x509.Certificate{one})
 	ns := w.namespace(false)
 	maps := w.Client.CoreV1().ConfigMaps(ns)
 	theirs := &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: w.names[0]}, Data: map[string]string{"root-cert.pem": "istiod's"}}
@@ -198,7 +198,7 @@ func TestNobodyFights(t *testing.T) {
 func TestForce(t *testing.T) {
 	t.Parallel()
 	one := newRoot("one")
-	w := newWorld(t, server(t), []*x509.Certificate{one}, func(_ *world, c *WriterConfig) { c.Force = true })
+	w := newWriterFixture(t, server(t), []*x509.Certificate{one}, func(_ *writerFixture, c *WriterConfig) { c.Force = true })
 	ns := w.namespace(false)
 	theirs := &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: w.names[0]}, Data: map[string]string{"root-cert.pem": "istiod's", "more": "theirs"}}
 	must(w.Client.CoreV1().ConfigMaps(ns).Create(t.Context(), theirs, metav1.CreateOptions{FieldManager: "pilot-discovery"}))
@@ -214,7 +214,7 @@ func TestConflictOverLinkerdsRoots(t *testing.T) {
 	t.Parallel()
 	one := newRoot("one")
 	for force, state := range map[bool]string{false: "trust-manager manages it", true: "trust-manager overwrote it"} {
-		w := newWorld(t, server(t), []*x509.Certificate{one}, func(w *world, c *WriterConfig) {
+		w := newWriterFixture(t, server(t), []*x509.Certificate{one}, func(w *writerFixture, c *WriterConfig) {
 			w.names[0] = names.LinkerdConfigMap
 			c.ConfigMaps = map[string][]Key{w.names[0]: {{names.LinkerdKey, func(c Contents) string { return c.Roots }}}}
 			c.Force = force

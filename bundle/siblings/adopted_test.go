@@ -16,7 +16,7 @@ import (
 )
 
 // revoking returns a CRL without its issuer's certificate, as Istio's file has it.
-func (c *testCA) revoking(number int64, valid time.Duration, revoked ...*testCA) Lists {
+func (c *crlSigner) revoking(number int64, valid time.Duration, revoked ...*crlSigner) Lists {
 	crl := &x509.RevocationList{
 		Number: big.NewInt(number), ThisUpdate: time.Now().Add(-2 * time.Hour), NextUpdate: time.Now().Add(valid),
 	}
@@ -27,7 +27,7 @@ func (c *testCA) revoking(number int64, valid time.Duration, revoked ...*testCA)
 	return Lists{CRLs: [][]byte{must(x509.CreateRevocationList(rand.Reader, crl, c.cert, c.key))}}
 }
 
-func (w *world) adopt(t *testing.T, declared bool, text []byte, siblings ...Config) *Set {
+func (w *siblingCAs) adopt(t *testing.T, declared bool, text []byte, siblings ...Config) *Set {
 	s := Open(siblings, w.env)
 	s.Declare(declared)
 	s.Adopt(w.env.Dir + "/ca-crl.pem")
@@ -35,7 +35,7 @@ func (w *world) adopt(t *testing.T, declared bool, text []byte, siblings ...Conf
 	return s
 }
 
-func (w *world) rewrite(t *testing.T, s *Set, text []byte) {
+func (w *siblingCAs) rewrite(t *testing.T, s *Set, text []byte) {
 	if err := os.WriteFile(s.adopted.Files[0], text, 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -63,12 +63,12 @@ func expectFile(t *testing.T, what string, s *Selection, proxies, files int, say
 var underExternalRoot = Topology{ExternalRoot: true}
 
 func TestAdoptedFile(t *testing.T) {
-	w := newWorld(t)
+	w := newSiblingCAs(t)
 	west := newCA("west", w.root)
 	own := w.own.lists(1)
 	ofOwn := w.own.revoking(9, time.Hour)
 	ofRoot := w.root.revoking(2, time.Hour, west)
-	certificate := func(c *testCA) Lists { return Lists{Issuers: [][]byte{c.cert.Raw}} }
+	certificate := func(c *crlSigner) Lists { return Lists{Issuers: [][]byte{c.cert.Raw}} }
 	expired := w.east.revoking(1, -time.Hour)
 	below := newCA("below west", west)
 	windows := []byte("\ufeff" + strings.ReplaceAll(string(fileOf(ofRoot)), "\n", "\r\n"))
@@ -119,7 +119,7 @@ func TestAdoptedFile(t *testing.T) {
 
 // With `siblings: []`, the first revocation gives proxies only the CRLs of the file. So its gaps are reported before.
 func TestGapsInAnAdoptedFileThatRevokesNothing(t *testing.T) {
-	w := newWorld(t)
+	w := newSiblingCAs(t)
 	ofRoot := w.root.revoking(1, time.Hour)
 	for name, c := range map[string]struct {
 		file         []byte
@@ -143,7 +143,7 @@ func TestGapsInAnAdoptedFileThatRevokesNothing(t *testing.T) {
 }
 
 func TestAdoptedFileOverTime(t *testing.T) {
-	w := newWorld(t)
+	w := newSiblingCAs(t)
 	west := newCA("west", w.root)
 	own := w.own.lists(1)
 	set := w.adopt(t, true, fileOf(w.root.revoking(5, 30*time.Minute, west)))
@@ -178,7 +178,7 @@ func TestAdoptedFileOverTime(t *testing.T) {
 }
 
 func TestAdoptedFileBesideASibling(t *testing.T) {
-	w := newWorld(t)
+	w := newSiblingCAs(t)
 	own := w.own.lists(1)
 	set := w.adopt(t, true, fileOf(w.root.revoking(1, time.Hour), w.east.revoking(1, 2*time.Hour)), w.file)
 	w.write(t, set, w.east.lists(2, 7))
@@ -195,7 +195,7 @@ func TestAdoptedFileBesideASibling(t *testing.T) {
 }
 
 func TestOnlyAFileWithUnenforcedRevocationsIsRefusedOrCritical(t *testing.T) {
-	w := newWorld(t)
+	w := newSiblingCAs(t)
 	west := newCA("west", w.root)
 	revokesWest := w.root.revoking(2, time.Hour, west)
 	none := []Config{}
@@ -228,7 +228,7 @@ func TestOnlyAFileWithUnenforcedRevocationsIsRefusedOrCritical(t *testing.T) {
 }
 
 func TestAHeldRevocationReachesOnlyFilesWhileACAMayBeCutOff(t *testing.T) {
-	w := newWorld(t)
+	w := newSiblingCAs(t)
 	ofRoot := w.root.revoking(1, time.Hour)
 	for name, c := range map[string]struct {
 		file              []byte

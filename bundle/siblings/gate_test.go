@@ -33,7 +33,7 @@ func report(signing string, roots []string, to string, phase document.Phase, wai
 	return r
 }
 
-func withServer(w *world) *Set {
+func withServer(w *siblingCAs) *Set {
 	return Open([]Config{{Name: "west", Server: "west.test:8443"}}, w.env)
 }
 
@@ -68,7 +68,7 @@ func TestGateByReport(t *testing.T) {
 				r.Partial = true
 			}), "has not loaded", "phase"},
 	} {
-		s := withServer(newWorld(t))
+		s := withServer(newSiblingCAs(t))
 		for phase, want := range map[document.Phase]string{distribute: tc.distribute, reissue: tc.reissue} {
 			s.sources[0].hear(tc.encode(), nil)
 			g, _ := s.Gate(rotating(phase), time.Now())
@@ -90,7 +90,7 @@ func TestGateByReport(t *testing.T) {
 }
 
 func TestSiblingsWithoutAReport(t *testing.T) {
-	w := newWorld(t)
+	w := newSiblingCAs(t)
 	own := rotating(document.PhaseDistribute)
 	now := time.Now()
 	holds := func(s *Set, at time.Time, want string) {
@@ -128,7 +128,7 @@ func TestSiblingsWithoutAReport(t *testing.T) {
 }
 
 func TestARootStaysWhileASiblingNeedsIt(t *testing.T) {
-	s := withServer(newWorld(t))
+	s := withServer(newSiblingCAs(t))
 	own := rotating(document.PhaseDistribute)
 	both := []string{"old", "new"}
 	want := func(what string, removable bool) {
@@ -152,7 +152,7 @@ func TestARootStaysWhileASiblingNeedsIt(t *testing.T) {
 }
 
 func TestTheNewestIssuersFitInAStatusRecord(t *testing.T) {
-	w := newWorld(t)
+	w := newSiblingCAs(t)
 	s := new(Selection)
 	for range 100 {
 		s.issuers = append(s.issuers, newCA("sibling", w.root).cert)

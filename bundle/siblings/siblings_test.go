@@ -21,14 +21,14 @@ import (
 
 func must[T any](v T, err error) T { return pkitest.Must(v, err) }
 
-type testCA struct {
+type crlSigner struct {
 	cert *x509.Certificate
 	key  ed25519.PrivateKey
 }
 
-func newCA(name string, parent *testCA) *testCA {
+func newCA(name string, parent *crlSigner) *crlSigner {
 	_, key, _ := ed25519.GenerateKey(nil)
-	c := &testCA{key: key, cert: &x509.Certificate{
+	c := &crlSigner{key: key, cert: &x509.Certificate{
 		Subject: pkix.Name{CommonName: name}, NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(48 * time.Hour),
 		IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign | x509.KeyUsageCRLSign,
 	}}
@@ -40,7 +40,7 @@ func newCA(name string, parent *testCA) *testCA {
 }
 
 // lists returns a CRL that is valid for an hour.
-func (c *testCA) lists(number int64, revoked ...int64) Lists {
+func (c *crlSigner) lists(number int64, revoked ...int64) Lists {
 	crl := &x509.RevocationList{
 		Number: big.NewInt(number), ThisUpdate: time.Now().Add(-time.Minute), NextUpdate: time.Now().Add(time.Hour),
 	}
@@ -55,15 +55,15 @@ func join(a, b Lists) Lists {
 	return Lists{slices.Concat(a.CRLs, b.CRLs), slices.Concat(a.Issuers, b.Issuers)}
 }
 
-type world struct {
-	root, own, east *testCA
+type siblingCAs struct {
+	root, own, east *crlSigner
 	bundle          *trust.Bundle
 	env             Env
 	file            Config
 }
 
-func newWorld(t *testing.T) *world {
-	w := &world{root: newCA("root", nil)}
+func newSiblingCAs(t *testing.T) *siblingCAs {
+	w := &siblingCAs{root: newCA("root", nil)}
 	w.own = newCA("own", w.root)
 	w.east = newCA("east", w.root)
 	w.bundle = must(trust.NewBundle(must(trust.ParseDomain("td")), 1, []*x509.Certificate{w.root.cert}))
@@ -73,7 +73,7 @@ func newWorld(t *testing.T) *world {
 }
 
 // write replaces the sibling's file and has s read it.
-func (w *world) write(t *testing.T, s *Set, l Lists) {
+func (w *siblingCAs) write(t *testing.T, s *Set, l Lists) {
 	t.Helper()
 	if err := os.WriteFile(w.file.Files[0], l.encode(), 0o600); err != nil {
 		t.Fatal(err)
@@ -93,7 +93,7 @@ func expect(t *testing.T, what string, s *Selection, crls int, says string) {
 }
 
 func TestSelectByTopology(t *testing.T) {
-	w := newWorld(t)
+	w := newSiblingCAs(t)
 	empty := w.own.lists(1)
 	revoking := w.own.lists(2, 7)
 	external := Topology{ExternalRoot: true}
@@ -122,7 +122,7 @@ func TestSelectByTopology(t *testing.T) {
 }
 
 func TestALargeHierarchyKeepsItsCRLsBesideASibling(t *testing.T) {
-	w := newWorld(t)
+	w := newSiblingCAs(t)
 	own := w.own.lists(1, 7)
 	for i := range trust.MaxCRLs {
 		own = join(own, newCA(fmt.Sprint("cluster ", i), w.root).lists(1))
@@ -136,7 +136,7 @@ func TestALargeHierarchyKeepsItsCRLsBesideASibling(t *testing.T) {
 }
 
 func TestLastGoodCRLs(t *testing.T) {
-	w := newWorld(t)
+	w := newSiblingCAs(t)
 	s := Open([]Config{w.file}, w.env)
 	own := w.own.lists(1)
 	at := func(d time.Duration) *Selection {
@@ -175,7 +175,7 @@ func TestLastGoodCRLs(t *testing.T) {
 }
 
 func TestOwnCRLsOutlastASibling(t *testing.T) {
-	w := newWorld(t)
+	w := newSiblingCAs(t)
 	s := withServer(w)
 	own := w.own.lists(1, 7)
 	lists := w.east.lists(1)
@@ -193,7 +193,7 @@ func TestOwnCRLsOutlastASibling(t *testing.T) {
 }
 
 func TestSiblingWithAnotherRootToo(t *testing.T) {
-	w := newWorld(t)
+	w := newSiblingCAs(t)
 	l := join(w.east.lists(1), newCA("next", newCA("next root", nil)).lists(1))
 	if crls, err := l.current(w.bundle, true, time.Now()); err != nil || len(crls) != 1 {
 		t.Errorf("%d CRLs, %v; want the one under our root", len(crls), err)
@@ -202,7 +202,7 @@ func TestSiblingWithAnotherRootToo(t *testing.T) {
 
 // Before a rotation, an admin supplies the next root's CRL. That must not lift the revocations meanwhile.
 func TestAnEntryForAFutureRootKeepsTheProxiesCRLs(t *testing.T) {
-	w := newWorld(t)
+	w := newSiblingCAs(t)
 	next := newCA("next root", nil)
 	s := Open([]Config{w.file}, w.env)
 	selected := func() *Selection { return s.Select(w.own.lists(1, 7), w.bundle, Topology{}, time.Now()) }
@@ -216,7 +216,7 @@ func TestAnEntryForAFutureRootKeepsTheProxiesCRLs(t *testing.T) {
 }
 
 func TestChecksForIstio(t *testing.T) {
-	w := newWorld(t)
+	w := newSiblingCAs(t)
 	own := w.own.lists(1)
 	withRoot := join(own, w.root.lists(1))
 	sameName := join(own, newCA("own", w.root).lists(1))
@@ -242,4 +242,4 @@ func TestCheck(t *testing.T) {
 	}
 }
 
-func (w *world) Bundle() (*trust.Bundle, error) { return w.bundle, nil }
+func (w *siblingCAs) Bundle() (*trust.Bundle, error) { return w.bundle, nil }

@@ -24,7 +24,7 @@ func (s speaking) GetCRLs(context.Context, *chanceryv1.GetCRLsRequest) (*chancer
 }
 
 func TestOnlyASiblingThatIsTooOldIsRefused(t *testing.T) {
-	w := newWorld(t)
+	w := newSiblingCAs(t)
 	lists := w.east.lists(1)
 	for protocol, want := range map[uint32]error{
 		0: nil, syncwire.Protocol: nil, syncwire.OldestProtocol - 1: syncwire.TooOld{Role: "sibling"},

@@ -20,20 +20,20 @@ import (
 
 const web, keyCompromise, superseded = "spiffe://td/web", 1, 4
 
-// site is an agent of a CA.
-type site struct {
+// agentOfCA is an agent of a CA.
+type agentOfCA struct {
 	closures.Tracker
 	root, issuer *pkitest.CA
 	serials      int64
 }
 
-func newSite(t *testing.T) *site {
+func newAgentOfCA(t *testing.T) *agentOfCA {
 	root := pkitest.New(t, "root", nil)
-	return &site{root: root, issuer: pkitest.New(t, "issuer", root)}
+	return &agentOfCA{root: root, issuer: pkitest.New(t, "issuer", root)}
 }
 
 // issue returns a leaf that is valid for an hour from now, with a backdate of a minute.
-func (s *site) issue(by *pkitest.CA, ids ...string) *x509.Certificate {
+func (s *agentOfCA) issue(by *pkitest.CA, ids ...string) *x509.Certificate {
 	s.serials++
 	c := &x509.Certificate{
 		SerialNumber: big.NewInt(s.serials), NotBefore: time.Now().Add(-time.Minute), NotAfter: time.Now().Add(time.Hour),
@@ -45,7 +45,7 @@ func (s *site) issue(by *pkitest.CA, ids ...string) *x509.Certificate {
 }
 
 // take applies an update whose CRL has these leaves, with their reasons. Its bundle may have more roots.
-func (s *site) take(m *chanceryv1.Closures, listed map[*x509.Certificate]int, more ...*x509.Certificate) {
+func (s *agentOfCA) take(m *chanceryv1.Closures, listed map[*x509.Certificate]int, more ...*x509.Certificate) {
 	now := time.Now()
 	list := &x509.RevocationList{Number: big.NewInt(1), ThisUpdate: now.Add(-time.Hour), NextUpdate: now.AddDate(0, 0, 7)}
 	for leaf, reason := range listed {
@@ -61,12 +61,12 @@ func (s *site) take(m *chanceryv1.Closures, listed map[*x509.Certificate]int, mo
 	s.Take(&chanceryv1.SyncUpdate{Closures: m, Issuers: [][]byte{s.issuer.Cert.Raw}}, b, true)
 }
 
-func (s *site) list() *closures.List {
+func (s *agentOfCA) list() *closures.List {
 	l, _ := s.Current()
 	return l
 }
 
-func (s *site) want(t *testing.T, what string, closes bool, leaf *x509.Certificate, began time.Time, bound bool) {
+func (s *agentOfCA) want(t *testing.T, what string, closes bool, leaf *x509.Certificate, began time.Time, bound bool) {
 	t.Helper()
 	if v := s.list().Judge(leaf.Raw, began, bound); (v.Reason != "") != closes {
 		t.Errorf("%s: %+v", what, v)
@@ -76,7 +76,7 @@ func (s *site) want(t *testing.T, what string, closes bool, leaf *x509.Certifica
 func TestACutoffSparesWhatCameLaterEvenAfterItsExpiry(t *testing.T) {
 	for _, path := range []string{"", "/web"} {
 		synctest.Test(t, func(t *testing.T) {
-			s := newSite(t)
+			s := newAgentOfCA(t)
 			expired := s.issue(s.issuer, web)
 			time.Sleep(3 * time.Hour)
 			sibling := s.issue(pkitest.New(t, "sibling", s.root), web)
@@ -105,7 +105,7 @@ func TestACutoffSparesWhatCameLaterEvenAfterItsExpiry(t *testing.T) {
 }
 
 func TestIdentitiesSerialsAndEntriesOfCRLs(t *testing.T) {
-	s := newSite(t)
+	s := newAgentOfCA(t)
 	leaked, compromised, routine := s.issue(s.issuer, web), s.issue(s.issuer, web), s.issue(s.issuer, web)
 	s.take(&chanceryv1.Closures{Paths: []string{"/db"}, Serials: [][]byte{leaked.SerialNumber.Bytes()}},
 		map[*x509.Certificate]int{compromised: keyCompromise, routine: 0})
@@ -122,7 +122,7 @@ func TestIdentitiesSerialsAndEntriesOfCRLs(t *testing.T) {
 
 func TestAStolenRootClosesWhatAThiefCanSign(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newSite(t)
+		s := newAgentOfCA(t)
 		stolen := pkitest.New(t, "stolen", nil)
 		lookalike := pkitest.New(t, "issuer", stolen, func(c *pkitest.Spec) { c.SubjectKeyId = s.issuer.Cert.SubjectKeyId })
 		s.take(nil, nil, stolen.Cert)
@@ -146,7 +146,7 @@ func TestAStolenRootClosesWhatAThiefCanSign(t *testing.T) {
 		s.want(t, "an unknown issuer, on a later connection", false, sibling, time.Now(), false)
 
 		// An agent that starts, or is upgraded, long after the removal closes nothing.
-		later := &site{root: s.root, issuer: s.issuer}
+		later := &agentOfCA{root: s.root, issuer: s.issuer}
 		later.take(m, nil)
 		time.Sleep(25 * time.Hour)
 		if s.take(m, nil); !s.list().Empty() || !later.list().Empty() {
@@ -158,7 +158,7 @@ func TestAStolenRootClosesWhatAThiefCanSign(t *testing.T) {
 // Each change drains the pools of all proxies, and makes them ask about each client again.
 func TestOnlyNewReasonsChangeTheList(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newSite(t)
+		s := newAgentOfCA(t)
 		leaked, late := s.issue(s.issuer, web), s.issue(s.issuer, web)
 		node := &chanceryv1.Closures{Cutoffs: []*chanceryv1.Closures_Cutoff{{Time: timestamppb.Now(), Node: "n"}}}
 		for _, step := range []struct {

@@ -10,7 +10,7 @@ import (
 // the store, because its root may have been retired meanwhile. A query begun before it resumed is not enough, but a
 // failed one after that is.
 func TestD4WokenReplicaAsksFirst(t *testing.T) {
-	w := newWorld(t)
+	w := newSharedStore(t)
 	s := &hung{Store: w.store}
 	w.store = s
 	a := w.open(w.config("a"))

@@ -22,7 +22,7 @@ import (
 )
 
 // lower stores the document in an earlier format.
-func (w *world) lower(format int) {
+func (w *sharedStore) lower(format int) {
 	must(0, Change(w.t.Context(), w.store, w.sealer, func(d *document.Document) error {
 		d.Format = format
 		return nil
@@ -30,7 +30,7 @@ func (w *world) lower(format int) {
 }
 
 // audited returns the config of a replica with an audit log, and a function that reads the log.
-func (w *world) audited(name string) (Config, func() string) {
+func (w *sharedStore) audited(name string) (Config, func() string) {
 	c := w.config(name)
 	path := filepath.Join(w.dir, name+".jsonl")
 	c.Log = must(audit.Open(path))
@@ -39,7 +39,7 @@ func (w *world) audited(name string) (Config, func() string) {
 }
 
 // report writes the status record of a replica that reads formats up to the given one.
-func (w *world) report(name string, format int) *statusrecord.Store {
+func (w *sharedStore) report(name string, format int) *statusrecord.Store {
 	b := statusrecord.Open(statusrecord.Config{
 		Store: w.store, Sealer: w.sealer, Domain: td, Replica: name, Logger: slog.New(slog.DiscardHandler),
 	})
@@ -48,7 +48,7 @@ func (w *world) report(name string, format int) *statusrecord.Store {
 	return b
 }
 
-func (w *world) expectFormat(want int) {
+func (w *sharedStore) expectFormat(want int) {
 	w.t.Helper()
 	if d, _ := w.stored(); d.StoredFormat() != want {
 		w.t.Errorf("the store has format %d, want %d", d.StoredFormat(), want)
@@ -56,7 +56,7 @@ func (w *world) expectFormat(want int) {
 }
 
 func TestOpenMigratesInOneAuditedStepBeforeItRegisters(t *testing.T) {
-	w := newWorld(t)
+	w := newSharedStore(t)
 	w.lower(8)
 	c, log := w.audited("a")
 	writes := &history{Store: w.store}
@@ -81,7 +81,7 @@ func TestOpenMigratesInOneAuditedStepBeforeItRegisters(t *testing.T) {
 }
 
 func TestReplicasThatStartTogetherMigrateOnce(t *testing.T) {
-	w := newWorld(t)
+	w := newSharedStore(t)
 	w.lower(13)
 	before, data := w.stored()
 	writes := &history{Store: w.store}
@@ -128,7 +128,7 @@ func TestAFailedMigrationChangesNothing(t *testing.T) {
 		"it could not register": {func(c *Config) { c.Issuance.Key = "another" }, "lists no issuance log"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			w := newWorld(t)
+			w := newSharedStore(t)
 			c, _ := w.audited("a")
 			w.open(c)
 			w.open(w.config("b"))
@@ -149,31 +149,31 @@ func TestAFailedMigrationChangesNothing(t *testing.T) {
 
 func TestOnlyARunningOldReplicaPreventsTheStart(t *testing.T) {
 	for name, tc := range map[string]struct {
-		prepare func(w *world, c *Config)
+		prepare func(w *sharedStore, c *Config)
 		refused bool
 	}{
-		"running": {func(w *world, _ *Config) { w.report("b", 13) }, true},
-		"between heartbeats": {func(w *world, _ *Config) {
+		"running": {func(w *sharedStore, _ *Config) { w.report("b", 13) }, true},
+		"between heartbeats": {func(w *sharedStore, _ *Config) {
 			w.report("b", 4)
 			time.Sleep(statusrecord.HeartbeatInterval)
 		}, true},
-		"the previous release": {func(w *world, _ *Config) { w.report("b", 14) }, false},
-		"no record":            {func(*world, *Config) {}, false},
-		"crashed": {func(w *world, _ *Config) {
+		"the previous release": {func(w *sharedStore, _ *Config) { w.report("b", 14) }, false},
+		"no record":            {func(*sharedStore, *Config) {}, false},
+		"crashed": {func(w *sharedStore, _ *Config) {
 			w.report("b", 13)
 			time.Sleep(2 * statusrecord.HeartbeatInterval)
 		}, false},
-		"stopped": {func(w *world, _ *Config) {
+		"stopped": {func(w *sharedStore, _ *Config) {
 			ctx, cancel := context.WithCancel(w.t.Context())
 			cancel()
 			must(0, w.report("b", 13).Run(ctx))
 		}, false},
-		"forgotten": {func(w *world, c *Config) {
+		"forgotten": {func(w *sharedStore, c *Config) {
 			w.report("b", 13)
 			must(0, Change(w.t.Context(), w.store, w.sealer, func(d *document.Document) error { return forget(d, "b") }))
 		}, false},
-		"its own record": {func(w *world, _ *Config) { w.report("a", 13) }, false},
-		"its own record under a former name": {func(w *world, c *Config) {
+		"its own record": {func(w *sharedStore, _ *Config) { w.report("a", 13) }, false},
+		"its own record under a former name": {func(w *sharedStore, c *Config) {
 			w.report("a", 13)
 			c.Name = "renamed"
 		}, false},
@@ -181,7 +181,7 @@ func TestOnlyARunningOldReplicaPreventsTheStart(t *testing.T) {
 		for _, format := range []int{13, 14} {
 			t.Run(fmt.Sprint(name, " in format ", format), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
-					w := newWorld(t)
+					w := newSharedStore(t)
 					must(0, Change(t.Context(), w.store, w.sealer, func(d *document.Document) error {
 						d.Logs[0].Key = "log a"
 						return nil
@@ -214,7 +214,7 @@ func TestOnlyARunningOldReplicaPreventsTheStart(t *testing.T) {
 }
 
 func TestAMigratedStateOpensWithoutTheStatusRecords(t *testing.T) {
-	w := newWorld(t)
+	w := newSharedStore(t)
 	w.open(w.config("b"))
 	c := w.config("a")
 	c.Store = withoutRecords{c.Store}
@@ -222,7 +222,7 @@ func TestAMigratedStateOpensWithoutTheStatusRecords(t *testing.T) {
 }
 
 func TestAnOfflineChangeMigratesOnlyThroughTheGate(t *testing.T) {
-	w := newWorld(t)
+	w := newSharedStore(t)
 	c, log := w.audited("a")
 	w.open(c)
 	w.open(w.config("b"))
@@ -243,7 +243,7 @@ func TestAnOfflineChangeMigratesOnlyThroughTheGate(t *testing.T) {
 }
 
 func TestAnUpgradeWaitsForEveryReplicaAndIsAudited(t *testing.T) {
-	w := newWorld(t)
+	w := newSharedStore(t)
 	w.lower(14)
 	c, log := w.audited("a")
 	a := w.open(c)

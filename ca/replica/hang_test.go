@@ -58,7 +58,7 @@ func (s *hung) GiveUp(ctx context.Context, holder string) error {
 // A hung store does not block readers, and delays a shutdown only by the timeout of the changes in progress.
 func TestStoreThatHangs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newSharedStore(t)
 		s := &hung{Store: w.store}
 		w.store = s
 		h := w.open(w.config("a"))
@@ -121,7 +121,7 @@ func TestStoreThatHangs(t *testing.T) {
 
 // A rollback is still reported after the store has also become unreachable.
 func TestRolledBackStaysSo(t *testing.T) {
-	w := newWorld(t)
+	w := newSharedStore(t)
 	f := &faulty{Store: w.store}
 	w.store = f
 	h := w.open(w.config("a"))

@@ -18,7 +18,7 @@ func TestPausedLeaderThatWakesWritesNothing(t *testing.T) {
 	for name, clockStood := range map[string]bool{"its clock went on": false, "its clock stood still": true} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := newWorld(t)
+				w := newSharedStore(t)
 				a := w.open(w.config("a"))
 				b := w.open(w.config("b"))
 				if !a.TakeLease(t.Context()) || b.TakeLease(t.Context()) {
@@ -66,7 +66,7 @@ func TestPausedLeaderThatWakesWritesNothing(t *testing.T) {
 // record it once another replica has the lease.
 func TestPausedBeforeItsTerm(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newSharedStore(t)
 		a := w.open(w.config("a"))
 		b := w.open(w.config("b"))
 		until := time.Now().Add(leaseDuration)
@@ -87,7 +87,7 @@ func TestPausedBeforeItsTerm(t *testing.T) {
 // when the leader crashes. There is one leader at a time, each with a new term.
 func TestLeaseGoesOn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newSharedStore(t)
 		holds := map[string]*Replica{}
 		stop := map[string]context.CancelFunc{}
 		for _, name := range []string{"a", "b", "c"} {
@@ -147,7 +147,7 @@ func TestLeaseGoesOn(t *testing.T) {
 // TestSameReplicaAgain checks that a new process with the same replica name starts a new term, so that the old process
 // can no longer write as leader.
 func TestSameReplicaAgain(t *testing.T) {
-	w := newWorld(t)
+	w := newSharedStore(t)
 	before := w.open(w.config("a"))
 	if !before.TakeLease(t.Context()) {
 		t.Fatal("it does not drive")
@@ -168,7 +168,7 @@ func TestSameReplicaAgain(t *testing.T) {
 // each other, since each new term writes a document version.
 func TestTwoUnderOneNameDoNotTakeTurns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newSharedStore(t)
 		before := w.open(w.config("a"))
 		after := w.open(w.config("a"))
 		ctx, cancel := context.WithCancel(t.Context())
@@ -194,7 +194,7 @@ func TestTwoUnderOneNameDoNotTakeTurns(t *testing.T) {
 // in the same term, so that nothing is written.
 func TestLeaderThatCannotActReleasesTheLease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newSharedStore(t)
 		a := w.open(w.config("a"))
 		b := w.open(w.config("b"))
 		var broken atomic.Bool
@@ -236,7 +236,7 @@ func TestLeaderThatCannotActReleasesTheLease(t *testing.T) {
 
 // A single replica stays the leader despite errors, because no other can take over.
 func TestALoneReplicaLeadsWhateverIsWrong(t *testing.T) {
-	w := newWorld(t)
+	w := newSharedStore(t)
 	h := w.open(w.config("a"))
 	h.SetLeaderCheck(func() error { return errors.New("its key cannot be opened") })
 	for range 3 {
@@ -258,7 +258,7 @@ func TestReplicaThatCannotChangeTheDocumentHoldsNoLease(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := newWorld(t)
+				w := newSharedStore(t)
 				config := w.config("a")
 				st := &faulty{Store: w.store}
 				config.Store = st

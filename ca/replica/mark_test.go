@@ -42,7 +42,7 @@ func (r *rollback) to(data []byte, version uint64) {
 
 // An older document is refused at startup and by a running server, which keeps its current one.
 func TestD9OlderDocumentIsRefused(t *testing.T) {
-	w := newWorld(t)
+	w := newSharedStore(t)
 	st := &rollback{Store: w.store}
 	w.store = st
 	h := w.open(w.config("a"))
@@ -111,7 +111,7 @@ func TestD9OlderDocumentIsRefused(t *testing.T) {
 // TestD9AStaleReplicaDoesNotLead checks that a leader that detects a store rollback releases the lease, since it cannot
 // change the document.
 func TestD9AStaleReplicaDoesNotLead(t *testing.T) {
-	w := newWorld(t)
+	w := newSharedStore(t)
 	st := &rollback{Store: w.store}
 	w.store = st
 	a := w.open(w.config("a"))
@@ -137,7 +137,7 @@ func TestD9AStaleReplicaDoesNotLead(t *testing.T) {
 // A replica knows whether an earlier process may have issued certificates. The high-water mark from `authority init`
 // names no document, and an unregistered replica has applied none.
 func TestD2FirstStart(t *testing.T) {
-	w := newWorld(t)
+	w := newSharedStore(t)
 	init := w.config("a")
 	new := w.config("b")
 	if err := WriteHighWaterMark(init.MarkFile, td, w.sealer, Mark{}); err != nil {
@@ -169,7 +169,7 @@ func TestD2FirstStart(t *testing.T) {
 // TestD9MissingMark checks that the high-water mark is created at a replica's first start, including for a format 1
 // authority. If it goes missing later, Open fails until the replica is forgotten.
 func TestD9MissingMark(t *testing.T) {
-	w := newWorld(t) // its only replica entry has no name, as in format 1
+	w := newSharedStore(t) // its only replica entry has no name, as in format 1
 	a := w.config("a")
 	w.open(a)
 	b := w.config("b")
@@ -209,7 +209,7 @@ func TestD9MissingMark(t *testing.T) {
 // TestD9DamagedMark checks that Open rejects a damaged high-water mark, with a remedy, instead of treating it as
 // absent.
 func TestD9DamagedMark(t *testing.T) {
-	w := newWorld(t)
+	w := newSharedStore(t)
 	c := w.config("a")
 	h := w.open(c)
 	good := must(os.ReadFile(c.MarkFile))
@@ -256,7 +256,7 @@ func TestD9DamagedMark(t *testing.T) {
 // that the next start succeeds and updates it.
 func TestD9MarkAfterAFault(t *testing.T) {
 	one := func(t *testing.T, n int, mode durabletest.Mode) int {
-		w := newWorld(t)
+		w := newSharedStore(t)
 		dir := t.TempDir() // separate from the store's directory, so that faults affect only the mark
 		c := w.config("a")
 		c.MarkFile = filepath.Join(dir, "state.mark")
@@ -302,7 +302,7 @@ func TestD9MarkAfterAFault(t *testing.T) {
 // TestD9MarkAfterACrash checks that once a replica is registered, a crash at any point leaves a valid high-water mark
 // no older than the last confirmed version.
 func TestD9MarkAfterACrash(t *testing.T) {
-	w := newWorld(t)
+	w := newSharedStore(t)
 	dir := t.TempDir()
 	c := w.config("a")
 	c.MarkFile = filepath.Join(dir, "state.mark")
@@ -349,7 +349,7 @@ func lastOf(marks []any) any {
 // minute, the store was rolled back, and the server stops serving.
 func TestD9AgentsKnowBetter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newSharedStore(t)
 		a := w.open(w.config("a"))
 		b := w.open(w.config("b"))
 		go b.Run(t.Context())
@@ -411,7 +411,7 @@ func TestD9AgentsKnowBetter(t *testing.T) {
 // TestD9NoCodePassesForAnother checks that the MACs of the document, the high-water mark file and the mark that agents
 // carry are domain-separated: a mark verifies only with its own kind of MAC, and only in its own trust domain.
 func TestD9NoCodePassesForAnother(t *testing.T) {
-	w := newWorld(t)
+	w := newSharedStore(t)
 	a := w.open(w.config("a"))
 	doc, data := w.stored()
 	version, _, carried := a.HighWaterMark()
@@ -459,7 +459,7 @@ func taint(next *document.Document) error {
 // version that it lacks, without the usual grace period, and resumes only when it has that version.
 func TestD4TaintStopsWhoLacksTheDocument(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newSharedStore(t)
 		st := &rollback{Store: w.store}
 		a := w.open(w.config("a"))
 		w.store = st

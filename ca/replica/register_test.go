@@ -12,7 +12,7 @@ import (
 )
 
 // logged returns the config of a replica with an issuance log.
-func (w *world) logged(name string, id uint32, key string) Config {
+func (w *sharedStore) logged(name string, id uint32, key string) Config {
 	c := w.config(name)
 	c.Issuance = document.LogState{ID: id, Key: key}
 	return c
@@ -21,7 +21,7 @@ func (w *world) logged(name string, id uint32, key string) Config {
 // TestD13ReplicasRegister checks that replicas that register concurrently each get their own entry and log ID, and keep
 // them after a restart.
 func TestD13ReplicasRegister(t *testing.T) {
-	w := newWorld(t)
+	w := newSharedStore(t)
 	const n = 8
 	holds := make([]*Replica, n)
 	var wg sync.WaitGroup
@@ -58,7 +58,7 @@ func TestD13ReplicasRegister(t *testing.T) {
 // TestD13LostLogIsRefused checks that Open rejects a missing or replaced issuance log, a name or log ID that another
 // replica has, and an invalid name, without changing the document.
 func TestD13LostLogIsRefused(t *testing.T) {
-	w := newWorld(t)
+	w := newSharedStore(t)
 	w.open(w.config("plain"))
 	a := w.open(w.logged("a", 30000001, "log a"))
 	version := a.Document().Version
@@ -86,7 +86,7 @@ func TestD13LostLogIsRefused(t *testing.T) {
 // TestHostWithAnotherName checks that a renamed replica is recognized by its issuance log. If two servers run on copies
 // of one log, the one whose entry was taken over stops serving.
 func TestHostWithAnotherName(t *testing.T) {
-	w := newWorld(t)
+	w := newSharedStore(t)
 	w.open(w.config("plain"))
 	a := w.open(w.logged("a", 30000001, "log a"))
 	renamed := w.logged("b", 30000001, "log a")
@@ -108,7 +108,7 @@ func TestHostWithAnotherName(t *testing.T) {
 // No gate waits for a forgotten replica, and it leaves the document once its certificates have expired. If it returns
 // before that, even without a restart, it revives its entry. One that lost its log registers as a new replica.
 func TestForgottenReplica(t *testing.T) {
-	w := newWorld(t)
+	w := newSharedStore(t)
 	a := w.open(w.config("a"))
 	b := w.open(w.logged("b", 30000001, "log b"))
 	now := time.Now()

@@ -25,21 +25,21 @@ func must[T any](v T, err error) T { return pkitest.Must(v, err) }
 
 var td = must(trust.ParseDomain("cluster.local"))
 
-// world is a test fixture: one store for several replicas. They share one database handle, which is safe for concurrent
+// sharedStore is one store for several replicas. They share one database handle, which is safe for concurrent
 // use.
-type world struct {
+type sharedStore struct {
 	t      testing.TB
 	dir    string
 	store  store.Store
 	sealer *keys.Sealer
 }
 
-func newWorld(t testing.TB) *world {
+func newSharedStore(t testing.TB) *sharedStore {
 	t.Helper()
 	dir := t.TempDir()
 	st := must(store.CreateSQLite(t.Context(), filepath.Join(dir, "state.db")))
 	t.Cleanup(func() { st.Close() })
-	w := &world{t, dir, st, must(keys.CreateSealer(filepath.Join(dir, "state.key")))}
+	w := &sharedStore{t, dir, st, must(keys.CreateSealer(filepath.Join(dir, "state.key")))}
 	doc := document.New()
 	doc.State(td)
 	if err := st.Create(t.Context(), doc.Version, must(doc.Encode(w.sealer))); err != nil {
@@ -49,11 +49,11 @@ func newWorld(t testing.TB) *world {
 }
 
 // config returns the config of a replica without an issuance log.
-func (w *world) config(name string) Config {
+func (w *sharedStore) config(name string) Config {
 	return Config{Name: name, Domain: td, Store: w.store, Sealer: w.sealer, MarkFile: filepath.Join(w.dir, name+".mark"), Logger: slog.New(slog.NewTextHandler(w.t.Output(), nil))}
 }
 
-func (w *world) open(c Config) *Replica {
+func (w *sharedStore) open(c Config) *Replica {
 	w.t.Helper()
 	h, err := Open(w.t.Context(), c)
 	if err != nil {
@@ -69,7 +69,7 @@ func count(next *document.Document) error {
 }
 
 // stored returns the document in the store, decoded and raw.
-func (w *world) stored() (*document.Document, []byte) {
+func (w *sharedStore) stored() (*document.Document, []byte) {
 	w.t.Helper()
 	data, version, err := w.store.Load(w.t.Context())
 	if err != nil {
@@ -115,7 +115,7 @@ func (h *history) linear(t testing.TB, first []byte, s *keys.Sealer, version uin
 // TestNothingIsLostWhenSeveralChange checks that concurrent changes by several replicas are all applied, in a linear
 // version history.
 func TestNothingIsLostWhenSeveralChange(t *testing.T) {
-	w := newWorld(t)
+	w := newSharedStore(t)
 	h := &history{Store: w.store}
 	_, first := w.stored()
 	w.store = h
@@ -160,7 +160,7 @@ func (s *overtakenStore) Load(ctx context.Context) ([]byte, uint64, error) {
 // like a rollback.
 func TestNoWriteOvertakesAConfirmation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newSharedStore(t)
 		overtaken := &overtakenStore{Store: w.store}
 		w.store = overtaken
 		a := w.open(w.config("a"))
@@ -178,7 +178,7 @@ func TestNoWriteOvertakesAConfirmation(t *testing.T) {
 // TestChangeSeesTheNewestDocument checks that a change to a stale document is retried on the latest one, and that a
 // change that returns an error writes nothing.
 func TestChangeSeesTheNewestDocument(t *testing.T) {
-	w := newWorld(t)
+	w := newSharedStore(t)
 	a := w.open(w.config("a"))
 	b := w.open(w.config("b"))
 	if err := b.Change(t.Context(), count); err != nil {
@@ -252,7 +252,7 @@ func (f *faulty) Replace(ctx context.Context, old, next uint64, data []byte) err
 // A write that returned an error but was stored is recognized, even if another replica has changed the document since.
 // One that was not stored is an error. If the outcome is unknown, the next change determines it.
 func TestWriteThatFailedAndHappened(t *testing.T) {
-	w := newWorld(t)
+	w := newSharedStore(t)
 	b := w.open(w.config("b"))
 	f := &faulty{Store: w.store}
 	w.store = f
@@ -312,7 +312,7 @@ func TestWriteThatFailedAndHappened(t *testing.T) {
 // TestSameChangeUnderOneName checks that when two processes with one replica name make the same change, neither
 // mistakes the other's write for its own.
 func TestSameChangeUnderOneName(t *testing.T) {
-	w := newWorld(t)
+	w := newSharedStore(t)
 	before := w.open(w.config("a"))
 	after := w.open(w.config("a"))
 	for _, h := range []*Replica{before, after} {
@@ -329,7 +329,7 @@ func TestSameChangeUnderOneName(t *testing.T) {
 // next poll.
 func TestFollowsWhatOthersChange(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newSharedStore(t)
 		a := w.open(w.config("a"))
 		b := w.open(w.config("b"))
 		taken := uint64(0)
@@ -378,7 +378,7 @@ func drain(h *Replica) {
 // logged once.
 func TestOutageInTheLog(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newSharedStore(t)
 		f := &faulty{Store: w.store}
 		w.store = f
 		var out lines
@@ -441,7 +441,7 @@ func (l *lines) take() string {
 // reports the cause and the last confirmation. The replica recovers by itself.
 func TestStoreThatIsDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newSharedStore(t)
 		f := &faulty{Store: w.store}
 		w.store = f
 		h := w.open(w.config("a"))

@@ -24,7 +24,7 @@ func (s *loadCounter) Load(ctx context.Context) ([]byte, uint64, error) {
 
 func TestOnlyAnotherReplicasDocumentIsLoaded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newSharedStore(t)
 		st := &loadCounter{SQLite: w.store.(*store.SQLite)}
 		c := w.config("a")
 		c.Store = st

@@ -13,7 +13,7 @@ import (
 // TestD22BothDomainsOfAMigrationAreRevoked checks that during a migration each issuer has a CRL, and that revoking an
 // identity in one trust domain revokes its certificates in both. Peers reject only those, also after the migration.
 func TestD22BothDomainsOfAMigrationAreRevoked(t *testing.T) {
-	w := start(t, t.TempDir(), true)
+	w := start(t, true)
 	if !w.authority.TakeLease(t.Context()) {
 		t.Fatal("it does not drive")
 	}

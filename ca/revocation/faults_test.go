@@ -17,7 +17,7 @@ import (
 )
 
 // retire activates a second issuer. The first is retired, but still signs its CRL.
-func (w *world) retire() (_ *world, first, second string) {
+func (w *singleServer) retire() (_ *singleServer, first, second string) {
 	first = must(w.authority.Signing.Issuer()).SKI()
 	cert, key := w.nextIssuer()
 	w = w.prepare(cert, key)
@@ -29,7 +29,7 @@ func (w *world) retire() (_ *world, first, second string) {
 // publishes nothing, so that agents keep their CRLs. After missingCRLTimeout it publishes without CRLs, so that new
 // issuers are not blocked.
 func TestD22KeyThatDoesNotOpenTakesNoCRLBack(t *testing.T) {
-	w, first, _ := start(t, t.TempDir(), true).retire()
+	w, first, _ := start(t, true).retire()
 	w = w.change(func(d *document.Document) error {
 		for i := range d.State(td).Authorities {
 			if a := &d.State(td).Authorities[i]; a.ID == first {
@@ -61,7 +61,7 @@ func TestD22KeyThatDoesNotOpenTakesNoCRLBack(t *testing.T) {
 // TestD22IssuerThatFailsHoldsUpNoOther checks that if one issuer cannot sign a new CRL, its last one stays in effect
 // and the other issuers' CRLs are still updated.
 func TestD22IssuerThatFailsHoldsUpNoOther(t *testing.T) {
-	w, first, second := start(t, t.TempDir(), true).retire()
+	w, first, second := start(t, true).retire()
 	w.refresh()
 	bad := w.issue(web, "n1")
 	signers := must(w.authority.CRLs.Signers(t.Context()))
@@ -99,7 +99,7 @@ func TestD22IssuerThatFailsHoldsUpNoOther(t *testing.T) {
 // TestExpiredCertificatesStayOnTheCRL checks that a revoked certificate stays listed for expiryGrace after it expires,
 // and then until a new CRL is needed anyway. This allows for slow verifier clocks, and follows RFC 5280 section 5.1.2.
 func TestExpiredCertificatesStayOnTheCRL(t *testing.T) {
-	w := start(t, t.TempDir(), true)
+	w := start(t, true)
 	bad := w.issue(web, "n1")
 	other := w.issue(db, "n1")
 	w.revoke(document.Predicate{SPIFFEID: web})
@@ -143,7 +143,7 @@ func TestExpiredCertificatesStayOnTheCRL(t *testing.T) {
 // TestForgottenEntriesComeBack checks that a certificate that was pruned as expired is listed again if the next CRL has
 // an earlier time, as after a clock correction.
 func TestForgottenEntriesComeBack(t *testing.T) {
-	w := start(t, t.TempDir(), true)
+	w := start(t, true)
 	bad := w.issue(web, "n1")
 	w.revoke(document.Predicate{SPIFFEID: web})
 	w.manager.collector.prune(bad.NotAfter.Add(2 * expiryGrace))
@@ -157,7 +157,7 @@ func TestForgottenEntriesComeBack(t *testing.T) {
 // TestAScanFindsACertificateUntilItsGraceEnds checks that a scan from the start of the log finds a revoked
 // certificate, which counts as gone only expiryGrace after it expires.
 func TestAScanFindsACertificateUntilItsGraceEnds(t *testing.T) {
-	w := start(t, t.TempDir(), true)
+	w := start(t, true)
 	bad := w.issue(web, "n1")
 	p := NewPredicates([]trust.Domain{td}, []document.Revocation{{Predicate: document.Predicate{SPIFFEID: web}}})
 	if err := w.issuance.Sequence(); err != nil {
@@ -183,7 +183,7 @@ func TestAScanFindsACertificateUntilItsGraceEnds(t *testing.T) {
 // TestFoundAsAnotherExpires checks that a newly found certificate is listed even if another one expires from the list
 // in the same refresh.
 func TestFoundAsAnotherExpires(t *testing.T) {
-	w := start(t, t.TempDir(), true)
+	w := start(t, true)
 	first := w.issue(web, "n1")
 	w.revoke(document.Predicate{SPIFFEID: web})
 	c := w.manager.matches.found[serial(first)]
@@ -201,7 +201,7 @@ func TestFoundAsAnotherExpires(t *testing.T) {
 // TestD16UnresolvedPredicateIsNoLicence checks that after a revocation by node is stored, Set reports a serial's status
 // as uncertain until the issuance log has been searched.
 func TestD16UnresolvedPredicateIsNoLicence(t *testing.T) {
-	w := start(t, t.TempDir(), true)
+	w := start(t, true)
 	bad := w.issue(web, "n1")
 	w.refresh()
 	must(w.authority.Revoker.Revoke(t.Context(), document.Revocation{Predicate: document.Predicate{Cluster: "east", Node: "n1"}, Time: time.Now(), Actor: "unix:test"}))
@@ -223,7 +223,7 @@ func TestD16UnresolvedPredicateIsNoLicence(t *testing.T) {
 func TestD22OneKeyUnderTwoNames(t *testing.T) {
 	dir := t.TempDir()
 	with := plug(t, dir, x509.KeyUsageCertSign|x509.KeyUsageCRLSign)
-	w := start(t, dir, true, with)
+	w := start(t, true, with)
 	w.refresh()
 	root := must(trust.ParseCertificates(must(os.ReadFile(filepath.Join(dir, "cacerts/root-cert.pem")))))[0]
 	rootKey := must(trust.ParseKey(must(os.ReadFile(filepath.Join(dir, "root-key.pem")))))

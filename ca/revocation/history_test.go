@@ -17,7 +17,7 @@ import (
 )
 
 // fill logs some bundles of intents that expire at once.
-func (w *world) fill(bundles int) {
+func (w *singleServer) fill(bundles int) {
 	records := make([]audit.Record, bundles*issuelog.TileWidth)
 	for i := range records {
 		records[i] = audit.Record{
@@ -30,7 +30,7 @@ func (w *world) fill(bundles int) {
 }
 
 // index lets the log finish its index.
-func (w *world) index() {
+func (w *singleServer) index() {
 	ctx, cancel := context.WithCancel(w.t.Context())
 	var running sync.WaitGroup
 	running.Go(func() { w.issuance.Run(ctx) })
@@ -42,7 +42,7 @@ func (w *world) index() {
 // An expired bundle is made unreadable, so that a search which reads it fails.
 func TestASearchSkipsWhatHasLeftTheCRLs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := start(t, t.TempDir(), true)
+		w := start(t, true)
 		w.fill(66)
 		bySerial := w.issue(db, "a")
 		must(w.authority.Revoker.Revoke(t.Context(), document.Revocation{ // as another replica does, which does not know its expiry
@@ -59,7 +59,7 @@ func TestASearchSkipsWhatHasLeftTheCRLs(t *testing.T) {
 		w.fill(2)
 		w.index()
 		w.revoke(document.Predicate{Serial: "abcd"}) // new CRLs, which no longer list what had expired before
-		log := filepath.Join(w.dir, "log")
+		log := w.replica.IssuanceDir
 		must(0, os.WriteFile(filepath.Join(log, issuelog.BundlePath(40, issuelog.TileWidth)), []byte("x"), 0o600))
 
 		w.revoke(document.Predicate{SPIFFEID: web})

@@ -68,14 +68,15 @@ func TestD2WhatALostLogHadStaysRevoked(t *testing.T) {
 	f.settled("start")
 	must(a.revoke(document.Predicate{SPIFFEID: web}))
 	f.settled("all are up", b1)
+	logDir := f.replicas["b"].parts.IssuanceDir
 	f.replicas["b"].end()
 	if err := a.authority.Change(t.Context(), func(d *document.Document) error { _, err := d.Forget("b", time.Now()); return err }); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.RemoveAll(filepath.Join(f.dir, "b.log")); err != nil {
+	if err := os.RemoveAll(logDir); err != nil {
 		t.Fatal(err)
 	}
-	f.ids = map[string]uint32{"b": 80_000_000}
+	f.ca.LogIDs["b"] = 80_000_000
 	b := f.open("b")
 	b.run()
 	b2 := b.issue(db, "n1")

@@ -17,7 +17,7 @@ func TestOnlyCRLsThatTheirIssuerOutlivesAreDue(t *testing.T) {
 		{issuer: 7 * day, left: 7 * day},
 		{issuer: 30 * day, left: crlLifetime, due: crlLifetime},
 	} {
-		w := start(t, t.TempDir(), false, func(a *authority.Config) { a.IssuerTTL = c.issuer })
+		w := start(t, false, func(a *authority.Config) { a.IssuerTTL = c.issuer })
 		registry := prometheus.NewRegistry()
 		registerMetrics(registry, w.manager.State)
 		if err := w.manager.Refresh(t.Context()); err != nil {

@@ -13,7 +13,7 @@ import (
 )
 
 func TestFutureDatedCertificatesAreRevokedOrReported(t *testing.T) {
-	w := start(t, t.TempDir(), true)
+	w := start(t, true)
 	ahead := clocktest.New(t)
 	ahead.Set(20 * time.Minute)
 	issue := func(node string, n int) (all []*x509.Certificate) {
@@ -42,7 +42,7 @@ func TestFutureDatedCertificatesAreRevokedOrReported(t *testing.T) {
 func TestANodesCutoffStaysOutOfTheFutureIfSerialsCoverTheRest(t *testing.T) {
 	const id = "spiffe://cluster.local/ns/shop/sa/web"
 	for later, backdated := range map[int]bool{2: true, 101: false} {
-		w := start(t, t.TempDir(), true)
+		w := start(t, true)
 		w.authority.UseClock(clock.NewMonitor())
 		revoked := []*x509.Certificate{w.issue(id, "a")}
 		ahead := clocktest.New(t)

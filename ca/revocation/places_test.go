@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/chancery-project/chancery/ca/authority"
+	"github.com/chancery-project/chancery/ca/catest"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/clock/clocktest"
 	"github.com/chancery-project/chancery/trust"
@@ -15,10 +15,10 @@ import (
 
 // Every kind of cutoff separates the certificates before it from those after it, whichever way the clock is wrong.
 func TestACutoffFollowsTheOrderOfTheLog(t *testing.T) {
-	cutoffs := map[string]func(w *world){
-		"node": func(w *world) { w.revoke(document.Predicate{Cluster: "east", Node: "a"}) },
-		"time": func(w *world) { w.revoke(document.Predicate{IssuedBefore: new(time.Now())}) },
-		"restore": func(w *world) {
+	cutoffs := map[string]func(w *singleServer){
+		"node": func(w *singleServer) { w.revoke(document.Predicate{Cluster: "east", Node: "a"}) },
+		"time": func(w *singleServer) { w.revoke(document.Predicate{IssuedBefore: new(time.Now())}) },
+		"restore": func(w *singleServer) {
 			w.revoke(document.Predicate{SPIFFEID: web})
 			must(0, w.manager.Restore(t.Context(), "test", must(trust.ParseID(web))))
 		},
@@ -26,7 +26,7 @@ func TestACutoffFollowsTheOrderOfTheLog(t *testing.T) {
 	for name, cutOff := range cutoffs {
 		for _, offset := range []time.Duration{0, 4 * time.Minute, -4 * time.Minute} {
 			t.Run(name+" "+offset.String(), func(t *testing.T) {
-				w := start(t, t.TempDir(), true)
+				w := start(t, true)
 				before := []*x509.Certificate{w.issue(web, "a")}
 				wrong := clocktest.New(t)
 				wrong.Set(offset)
@@ -41,7 +41,7 @@ func TestACutoffFollowsTheOrderOfTheLog(t *testing.T) {
 				w.refresh()
 				w.expect("after a restart", before, after)
 
-				must(0, os.WriteFile(filepath.Join(w.dir, "log", positionsFile), []byte(`{"damaged":`), 0o600))
+				must(0, os.WriteFile(filepath.Join(w.replica.IssuanceDir, positionsFile), []byte(`{"damaged":`), 0o600))
 				w = w.restart()
 				w.refresh()
 				last := w.issue(web, "a")
@@ -75,7 +75,7 @@ func TestALaggingReplicaRevokesWhatItHadLogged(t *testing.T) {
 
 // A restore into an empty store starts a new epoch of versions, and keeps the log. What was revoked stays so.
 func TestARestoreKeepsTheCutoffs(t *testing.T) {
-	w := start(t, t.TempDir(), true)
+	w := start(t, true)
 	revoked := []*x509.Certificate{w.issue(web, "a")}
 	ahead := clocktest.New(t)
 	ahead.Set(4 * time.Minute)
@@ -85,11 +85,10 @@ func TestARestoreKeepsTheCutoffs(t *testing.T) {
 
 	restored := must(w.authority.Document().ReissueBy(0, document.Import{Actor: "test", Time: time.Now()}))
 	data := must(restored.Encode(w.config.Sealer))
-	w.close()
-	for _, file := range must(filepath.Glob(filepath.Join(w.dir, "state.db*"))) {
-		must(0, os.Remove(file))
-	}
-	w = start(t, w.dir, true, func(c *authority.Config) { must(0, c.Store.Create(t.Context(), restored.Version, data)) })
+	w.ca.SQLite = catest.New(t).SQLite
+	w.ca.Store = w.ca.SQLite
+	must(0, w.ca.Store.Create(t.Context(), restored.Version, data))
+	w = w.restart()
 	w.refresh()
 	w.expect("after the restore", revoked, spared)
 }

@@ -16,12 +16,13 @@ import (
 // recoverOn recovers from a theft, and starts only one replica again, as a server does.
 func (f *fleet) recoverOn(name string, logID uint32) *replica {
 	ctx := f.t.Context()
-	keyFile := filepath.Join(f.dir, "state.key")
+	keyFile := filepath.Join(f.ca.Dir, "state.key")
+	dir := f.replicas[name].parts.IssuanceDir
 	for _, r := range f.replicas {
 		r.end()
 	}
 	data, version, err := f.shop.Load(ctx)
-	stolen := must(document.Decode(must(data, err), version, f.sealer))
+	stolen := must(document.Decode(must(data, err), version, f.ca.Sealer))
 	theft := backup.Theft{
 		Domain: td, By: document.Import{Time: time.Now(), Actor: "test"},
 		StolenKeys: string(must(os.ReadFile(keyFile))), SealingKey: keys.NewSealingKey(),
@@ -29,12 +30,11 @@ func (f *fleet) recoverOn(name string, logID uint32) *replica {
 	next, _, err := backup.Recover(stolen, version, theft)
 	must(0, err)
 	must(0, os.WriteFile(keyFile, []byte(theft.SealingKey), 0o600))
-	former := f.sealer
-	f.sealer = must(keys.LoadSealer(keyFile))
-	must(0, f.shop.Replace(ctx, version, next.Version, must(next.Encode(f.sealer))))
-	dir := filepath.Join(f.dir, name+".log")
+	former := f.ca.Sealer
+	f.ca.Sealer = must(keys.LoadSealer(keyFile))
+	must(0, f.shop.Replace(ctx, version, next.Version, must(next.Encode(f.ca.Sealer))))
 	must(0, os.Rename(dir, dir+".before-"+time.Now().Format("150405")))
-	f.ids = map[string]uint32{name: logID}
+	f.ca.LogIDs[name] = logID
 	r := f.open(name)
 	must(0, r.statusRecords.KeepRevoked(ctx, former, next))
 	return r

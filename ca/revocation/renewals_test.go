@@ -45,7 +45,7 @@ func sign(a *authority.Manager, p *ca.Profile, r ca.Request) *x509.Certificate {
 	return must(x509.ParseCertificate(must(i.Issue(context.Background(), must(i.Prepare(p, r)))).DER))
 }
 
-func (w *world) renew(parent *x509.Certificate, ttl time.Duration) *x509.Certificate {
+func (w *singleServer) renew(parent *x509.Certificate, ttl time.Duration) *x509.Certificate {
 	return sign(w.authority, w.profile, renewal(parent, ttl))
 }
 
@@ -203,7 +203,7 @@ func TestRenewalsWithoutAnAncestryAreFollowedThroughTheLogs(t *testing.T) {
 }
 
 func TestASupersededSerialSparesItsSuccessorUntilItIsReportedStolen(t *testing.T) {
-	w := start(t, t.TempDir(), true)
+	w := start(t, true)
 	old := w.issue(web, "n1")
 	successor := w.renew(old, 0)
 	first := must(w.manager.Revoke(t.Context(), bySerial(old, superseded), false))
@@ -226,7 +226,7 @@ func TestASupersededSerialSparesItsSuccessorUntilItIsReportedStolen(t *testing.T
 // An expired bundle without renewals is made unreadable, so that a search which reads it fails.
 func TestRenewalsOfExpiredCertificatesStayRevoked(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := start(t, t.TempDir(), true)
+		w := start(t, true)
 		w.fill(66)
 		chain := []*x509.Certificate{w.issue(web, "n1")}
 		for i := range ca.DirectAncestors + 8 {
@@ -236,7 +236,7 @@ func TestRenewalsOfExpiredCertificatesStayRevoked(t *testing.T) {
 		w.fill(2)
 		time.Sleep(5 * time.Hour)
 		w.index()
-		bundle := filepath.Join(w.dir, "log", issuelog.BundlePath(40, issuelog.TileWidth))
+		bundle := filepath.Join(w.replica.IssuanceDir, issuelog.BundlePath(40, issuelog.TileWidth))
 		must(0, os.WriteFile(bundle, []byte("x"), 0o600))
 
 		stolen := chain[ca.DirectAncestors:]
@@ -265,7 +265,7 @@ func TestRenewalsOfExpiredCertificatesStayRevoked(t *testing.T) {
 func TestARevocationOutlastsTheLongestRenewal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		long := must(ca.NewProfile("workload", ca.ProfileConfig{MaxTTL: "72h"}))
-		w := start(t, t.TempDir(), true, func(c *authority.Config) { c.Profiles = []*ca.Profile{long} })
+		w := start(t, true, func(c *authority.Config) { c.Profiles = []*ca.Profile{long} })
 		stolen := w.issue(web, "n1")
 		w.revoke(document.Predicate{Serial: serial(stolen)})
 		late := sign(w.authority, long, renewal(stolen, 72*time.Hour)) // as a replica does that has not heard of it
@@ -278,7 +278,7 @@ func TestARevocationOutlastsTheLongestRenewal(t *testing.T) {
 
 func TestRenewalsAreRevokedWhenTheirAncestorsHaveLeftTheLog(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := start(t, t.TempDir(), true)
+		w := start(t, true)
 		w.issue(db, "n1") // flushes the issuer's entries, which keep their bundle
 		w.fill(1)
 		stolen := w.issue(web, "n1")
@@ -295,7 +295,7 @@ func TestRenewalsAreRevokedWhenTheirAncestorsHaveLeftTheLog(t *testing.T) {
 }
 
 func TestRenewalsAreRefusedWithoutALog(t *testing.T) {
-	w := start(t, t.TempDir(), false)
+	w := start(t, false)
 	stolen := w.issue(web, "n1")
 	renewed := w.renew(w.renew(stolen, 0), 0)
 	w.revoke(document.Predicate{Serial: serial(stolen)})
@@ -305,7 +305,7 @@ func TestRenewalsAreRefusedWithoutALog(t *testing.T) {
 }
 
 func TestOneThiefCannotFillClosing(t *testing.T) {
-	w := start(t, t.TempDir(), true)
+	w := start(t, true)
 	flooded := w.issue(web, "n1")
 	other := w.issue(web, "n1")
 	renewed := w.renew(other, 0)

@@ -6,11 +6,9 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
-	"log/slog"
 	"maps"
 	"math/big"
 	"math/rand/v2"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -22,9 +20,9 @@ import (
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/authority"
+	"github.com/chancery-project/chancery/ca/catest"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/issuelog"
-	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/statusrecord"
 	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/internal/testenv"
@@ -83,14 +81,12 @@ func (s *shop) Acquire(ctx context.Context, holder string, lifetime time.Duratio
 // fleet is a set of replicas that share one store.
 type fleet struct {
 	t        *testing.T
-	dir      string
+	ca       *catest.CA
 	shop     *shop
-	sealer   *keys.Sealer
 	profile  *ca.Profile
 	replicas map[string]*replica
 	gather   time.Duration
 	config   func(name string, c *authority.Config) // adjusts a replica's config; may be nil
-	ids      map[string]uint32                      // overrides the log IDs derived from replica names
 
 	mu      sync.Mutex
 	bodies  map[string][]byte // the signed content of each CRL, by issuer and number
@@ -107,25 +103,19 @@ type replica struct {
 	statusRecords *statusrecord.Store
 	manager       *Manager
 	last          atomic.Pointer[Lists]
-	running       bool
-	stop          context.CancelFunc
-	wg            sync.WaitGroup
+	parts         *catest.Replica
 }
 
 func newFleet(t *testing.T, names ...string) *fleet {
 	t.Helper()
+	c := catest.New(t)
+	c.IssuanceLogs = true
+	c.Profiles = c.Profiles[:1]
 	f := &fleet{
-		t: t, dir: t.TempDir(), profile: must(ca.NewProfile("workload", ca.ProfileConfig{})), replicas: map[string]*replica{}, gather: gather,
+		t: t, ca: c, shop: &shop{SQLite: c.SQLite}, profile: c.Profiles[0], replicas: map[string]*replica{}, gather: gather,
 		bodies: map[string][]byte{}, highest: map[string]uint64{},
 	}
-	f.shop = &shop{SQLite: must(store.CreateSQLite(t.Context(), filepath.Join(f.dir, "state.db")))}
-	f.sealer = must(keys.CreateSealer(filepath.Join(f.dir, "state.key")))
-	t.Cleanup(func() {
-		for _, r := range f.replicas {
-			r.end()
-		}
-		f.shop.Close()
-	})
+	c.Store = f.shop
 	for _, name := range names {
 		f.open(name)
 	}
@@ -135,35 +125,16 @@ func newFleet(t *testing.T, names ...string) *fleet {
 // open makes a replica ready, as the start of a server does, and does not run it.
 func (f *fleet) open(name string) *replica {
 	f.t.Helper()
-	r := &replica{fleet: f, name: name}
-	logger := slog.New(slog.NewTextHandler(f.t.Output(), nil)).With("replica", name)
-	r.log = must(audit.Open(filepath.Join(f.dir, name+".jsonl")))
-	dir := filepath.Join(f.dir, name+".log")
-	id := uint32(20_000_000)
-	for _, c := range name {
-		id = id*31%50_000_000 + 20_000_000 + uint32(c)
+	parts := f.ca.Open(name, func(c *authority.Config) {
+		if f.config != nil {
+			f.config(name, c)
+		}
+	})
+	r := &replica{
+		fleet: f, name: name, parts: parts, log: parts.Log, issuance: parts.Issuance, authority: parts.Authority,
+		statusRecords: parts.StatusRecords,
 	}
-	if other := f.ids[name]; other != 0 {
-		id = other
-	}
-	if _, err := issuelog.PublicKey(dir); err != nil {
-		must(issuelog.Create(dir, fmt.Sprintf("cluster.local/chancery/log/%d", id)))
-	}
-	r.issuance = must(issuelog.Open(issuelog.Config{Dir: dir, Logger: logger}))
-	r.log.Mirror(r.issuance.Write)
-	r.log.UseSerialKey(r.issuance.SerialKey())
-	c := authority.Config{
-		Domain: td, Store: f.shop, Sealer: f.sealer, Log: r.log, Logger: logger, Profiles: []*ca.Profile{f.profile}, Replica: name,
-		IssuanceLog: document.LogState{ID: id, Key: r.issuance.PublicKey()},
-	}
-	if f.config != nil {
-		f.config(name, &c)
-	}
-	if _, _, err := f.shop.Load(f.t.Context()); err != nil {
-		must(authority.Init(f.t.Context(), c, "test"))
-	}
-	r.authority = must(authority.Open(f.t.Context(), c))
-	r.statusRecords = statusrecord.Open(statusrecord.Config{Store: f.shop, Sealer: f.sealer, Domain: td, Replica: name, Logger: logger})
+	logger := parts.Config.Logger
 	r.manager = New(Config{Domain: td, Authority: r.authority, Issuance: r.issuance, StatusRecords: r.statusRecords, Logger: logger, Publish: r.publish})
 	r.manager.numbers.gather = f.gather
 	r.authority.Activator.Announce(func(ctx context.Context) error { // as a server does
@@ -201,33 +172,11 @@ func (r *replica) publish(l *Lists) {
 }
 
 // run starts the replica's background loops, as a server does.
-func (r *replica) run() {
-	ctx, cancel := context.WithCancel(context.Background())
-	r.stop = cancel
-	r.running = true
-	for _, f := range []func(context.Context) error{r.authority.Run, r.statusRecords.Run, r.manager.Run, func(ctx context.Context) error {
-		return r.shop.Watch(ctx, func() { r.authority.Wake(); r.statusRecords.Wake() })
-	}} {
-		r.wg.Go(func() {
-			if err := f(ctx); err != nil {
-				r.t.Errorf("%s: %v", r.name, err)
-			}
-		})
-	}
-}
+func (r *replica) run() { r.parts.Run(r.manager.Run) }
 
 // end stops a replica. Its files and its status record remain.
 func (r *replica) end() {
-	if r.running {
-		r.stop()
-		r.wg.Wait()
-		r.running = false
-	}
-	if r.log != nil {
-		r.log.Close()
-		r.issuance.Close()
-		r.log = nil
-	}
+	r.parts.Close()
 	delete(r.replicas, r.name)
 }
 
@@ -469,14 +418,14 @@ func testD4AnIssuerWaitsForAllReplicas(t *testing.T) {
 		doc := a.authority.Document()
 		root := must(doc.Active(td, document.KindRoot))
 		signer := must(ca.NewIssuer(ca.IssuerConfig{
-			Domain: td, Key: must(root.OpenKey(t.Context(), td, f.sealer, nil)), Chain: []*x509.Certificate{must(root.X509())}, Bundle: must(doc.Bundle(td)),
+			Domain: td, Key: must(root.OpenKey(t.Context(), td, f.ca.Sealer, nil)), Chain: []*x509.Certificate{must(root.X509())}, Bundle: must(doc.Bundle(td)),
 			LogID: a.authority.LogID(), Log: a.log,
 		}))
 		cert, key, err := signer.NewIssuer(t.Context(), ca.DefaultIssuerTTL, audit.Requester{})
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := a.authority.Change(t.Context(), func(d *document.Document) error { return d.Prepare(td, document.Key{Signer: key}, f.sealer, cert) }); err != nil {
+		if err := a.authority.Change(t.Context(), func(d *document.Document) error { return d.Prepare(td, document.Key{Signer: key}, f.ca.Sealer, cert) }); err != nil {
 			t.Fatal(err)
 		}
 		return a.authority.Document().Version

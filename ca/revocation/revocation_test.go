@@ -7,7 +7,6 @@ import (
 	"crypto/rand"
 	"crypto/x509"
 	"fmt"
-	"log/slog"
 	"math/big"
 	"os"
 	"path/filepath"
@@ -18,11 +17,10 @@ import (
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/authority"
+	"github.com/chancery-project/chancery/ca/catest"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/issuelog"
-	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/plugged"
-	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/test/wait"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/pki/pkitest"
@@ -37,10 +35,11 @@ func must[T any](v T, err error) T { return pkitest.Must(v, err) }
 
 var td = must(trust.ParseDomain("cluster.local"))
 
-// world is a test fixture: a real authority with its logs in one directory.
-type world struct {
+// singleServer is a Manager without status records, on the only replica of a CA.
+type singleServer struct {
 	t         *testing.T
-	dir       string
+	ca        *catest.CA
+	replica   *catest.Replica
 	config    authority.Config
 	log       *audit.Log
 	issuance  *issuelog.Log
@@ -48,72 +47,38 @@ type world struct {
 	manager   *Manager
 	published []*Lists
 	profile   *ca.Profile
-	close     func()
 }
 
-// start opens the authority in dir, as a server does, and creates it on first use.
-func start(t *testing.T, dir string, withLog bool, changes ...func(*authority.Config)) *world {
+// start creates a CA and opens its server.
+func start(t *testing.T, withLog bool, changes ...func(*authority.Config)) *singleServer {
 	t.Helper()
-	w := &world{t: t, dir: dir, profile: must(ca.NewProfile("workload", ca.ProfileConfig{}))}
-	st := must(store.CreateSQLite(t.Context(), filepath.Join(dir, "state.db")))
-	key := filepath.Join(dir, "state.key")
-	sealer, err := keys.LoadSealer(key)
-	if os.IsNotExist(err) || (err != nil && strings.Contains(err.Error(), "no such file")) {
-		sealer, err = keys.CreateSealer(key)
+	c := catest.New(t)
+	c.IssuanceLogs = withLog
+	return openServer(t, c, changes...)
+}
+
+func openServer(t *testing.T, c *catest.CA, changes ...func(*authority.Config)) *singleServer {
+	t.Helper()
+	r := c.Open("server", changes...)
+	w := &singleServer{
+		t: t, ca: c, replica: r, config: r.Config, log: r.Log, issuance: r.Issuance, authority: r.Authority, profile: c.Profiles[0],
 	}
-	if err != nil {
-		t.Fatal(err)
-	}
-	w.log = must(audit.Open(filepath.Join(dir, "audit.jsonl")))
-	w.config = authority.Config{
-		Domain: td, Store: st, Sealer: sealer, Log: w.log, Logger: slog.New(slog.NewTextHandler(t.Output(), nil)),
-		Profiles: []*ca.Profile{w.profile, ca.ServerProfile()},
-	}
-	if withLog {
-		logDir := filepath.Join(dir, "log")
-		if _, err := issuelog.PublicKey(logDir); err != nil {
-			must(issuelog.Create(logDir, "cluster.local/chancery/log/16909060"))
-		}
-		w.issuance = must(issuelog.Open(issuelog.Config{Dir: logDir, Logger: w.config.Logger}))
-		w.log.Mirror(w.issuance.Write)
-		w.config.IssuanceLog = document.LogState{ID: 16909060, Key: w.issuance.PublicKey()}
-	}
-	for _, f := range changes {
-		f(&w.config)
-	}
-	if _, _, err := st.Load(t.Context()); err != nil {
-		must(authority.Init(t.Context(), w.config, "test"))
-	}
-	w.authority = must(authority.Open(t.Context(), w.config))
 	w.manager = New(Config{
 		Domain: td, Authority: w.authority, Issuance: w.issuance, Logger: w.config.Logger, Publish: func(l *Lists) { w.published = append(w.published, l) },
 	})
-	closed := false
-	w.close = func() {
-		if closed {
-			return
-		}
-		closed = true
-		w.log.Close()
-		if w.issuance != nil {
-			w.issuance.Close()
-		}
-		st.Close()
-	}
-	t.Cleanup(w.close)
 	return w
 }
 
-// restart closes the world and opens it again from its files.
-func (w *world) restart(changes ...func(*authority.Config)) *world {
-	w.close()
-	return start(w.t, w.dir, w.issuance != nil, changes...)
+// restart closes the server and opens it again from its files.
+func (w *singleServer) restart(changes ...func(*authority.Config)) *singleServer {
+	w.replica.Close()
+	return openServer(w.t, w.ca, changes...)
 }
 
 func newKey() crypto.Signer { return pkitest.NewKey() }
 
 // issue gives a certificate to a workload on a node.
-func (w *world) issue(id, node string) *x509.Certificate {
+func (w *singleServer) issue(id, node string) *x509.Certificate {
 	w.t.Helper()
 	i := must(w.authority.Signing.Issuer())
 	token := must(i.Prepare(w.profile, ca.Request{
@@ -124,7 +89,7 @@ func (w *world) issue(id, node string) *x509.Certificate {
 
 func serial(c *x509.Certificate) string { return fmt.Sprintf("%x", c.SerialNumber.Bytes()) }
 
-func (w *world) refresh() *Lists {
+func (w *singleServer) refresh() *Lists {
 	w.t.Helper()
 	if err := w.manager.Refresh(w.t.Context()); err != nil {
 		w.t.Fatal(err)
@@ -132,7 +97,7 @@ func (w *world) refresh() *Lists {
 	return w.last()
 }
 
-func (w *world) last() *Lists {
+func (w *singleServer) last() *Lists {
 	w.t.Helper()
 	if len(w.published) == 0 {
 		w.t.Fatal("nothing was published")
@@ -140,13 +105,13 @@ func (w *world) last() *Lists {
 	return w.published[len(w.published)-1]
 }
 
-func (w *world) revoke(p document.Predicate) *Result {
+func (w *singleServer) revoke(p document.Predicate) *Result {
 	w.t.Helper()
 	return must(w.manager.Revoke(w.t.Context(), document.Revocation{Predicate: p, Time: time.Now(), Actor: "unix:test", Reason: 1}, false))
 }
 
 // crls parses and verifies what was published last: one CRL for each issuer, by its key identifier.
-func (w *world) crls() map[string]*x509.RevocationList {
+func (w *singleServer) crls() map[string]*x509.RevocationList {
 	w.t.Helper()
 	out := map[string]*x509.RevocationList{}
 	l := w.last()
@@ -169,7 +134,7 @@ func (w *world) crls() map[string]*x509.RevocationList {
 }
 
 // listed returns the serials on all CRLs.
-func (w *world) listed() map[string]bool {
+func (w *singleServer) listed() map[string]bool {
 	out := map[string]bool{}
 	for _, crl := range w.crls() {
 		for _, e := range crl.RevokedCertificateEntries {
@@ -180,7 +145,7 @@ func (w *world) listed() map[string]bool {
 }
 
 // expect checks that the revoked certificates are on the CRLs and in the Set, and that the good ones are in neither.
-func (w *world) expect(what string, revoked, good []*x509.Certificate) {
+func (w *singleServer) expect(what string, revoked, good []*x509.Certificate) {
 	w.t.Helper()
 	have := w.listed()
 	set := w.manager.Set()
@@ -222,7 +187,7 @@ func TestD13PredicatesAreResolvedAgainstTheLog(t *testing.T) {
 		}, nil},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			w := start(t, t.TempDir(), true)
+			w := start(t, true)
 			all := []*x509.Certificate{w.issue(web, "n1"), w.issue(db, "n1")}
 			between := time.Now()
 			all = append(all, w.issue(web, "n2"), w.issue(db, "n2"))
@@ -255,7 +220,7 @@ func TestD13PredicatesAreResolvedAgainstTheLog(t *testing.T) {
 // TestKilledBetweenDocumentAndCRL checks that a revocation stored in the document takes effect after a restart, even if
 // the process stopped before it signed a CRL.
 func TestKilledBetweenDocumentAndCRL(t *testing.T) {
-	w := start(t, t.TempDir(), true)
+	w := start(t, true)
 	bad := w.issue(web, "n1")
 	good := w.issue(db, "n1")
 	w.refresh()
@@ -290,7 +255,7 @@ func TestKilledBetweenDocumentAndCRL(t *testing.T) {
 // TestSignedWhileItWasRevoked checks that a certificate logged just after its identity was revoked is listed by the
 // next refresh.
 func TestSignedWhileItWasRevoked(t *testing.T) {
-	w := start(t, t.TempDir(), true)
+	w := start(t, true)
 	w.refresh()
 	w.revoke(document.Predicate{SPIFFEID: web})
 	late := w.issue(web, "n1") // simulates a request authorized before the revocation
@@ -304,7 +269,7 @@ func TestSignedWhileItWasRevoked(t *testing.T) {
 // TestRestore checks that a restored identity can get new certificates while its old ones stay revoked, also after a
 // restart.
 func TestRestore(t *testing.T) {
-	w := start(t, t.TempDir(), true)
+	w := start(t, true)
 	id := must(trust.ParseID(web))
 	if err := w.manager.Restore(t.Context(), "unix:test", id); err == nil || !strings.Contains(err.Error(), "is not revoked") {
 		t.Errorf("restoring what is not revoked: %v", err)
@@ -332,7 +297,7 @@ func TestRestore(t *testing.T) {
 // TestD22OneCRLOfEachIssuer checks that each issuer has one CRL that Envoy and rustls accept, even if nothing is
 // revoked. A prepared issuer's CRL is published before it signs, and a retired issuer still updates its own.
 func TestD22OneCRLOfEachIssuer(t *testing.T) {
-	w := start(t, t.TempDir(), true)
+	w := start(t, true)
 	first := must(w.authority.Signing.Issuer())
 	w.refresh()
 	crl := w.crls()[first.SKI()]
@@ -383,7 +348,7 @@ func TestD22OneCRLOfEachIssuer(t *testing.T) {
 }
 
 // nextIssuer signs an issuer with the root's key.
-func (w *world) nextIssuer() (*x509.Certificate, crypto.Signer) {
+func (w *singleServer) nextIssuer() (*x509.Certificate, crypto.Signer) {
 	w.t.Helper()
 	doc := w.authority.Document()
 	root := must(doc.Active(td, document.KindRoot))
@@ -398,8 +363,8 @@ func (w *world) nextIssuer() (*x509.Certificate, crypto.Signer) {
 	return cert, k
 }
 
-// change applies f to the stored document and restarts the world.
-func (w *world) change(f func(*document.Document) error) *world {
+// change applies f to the stored document and restarts the server.
+func (w *singleServer) change(f func(*document.Document) error) *singleServer {
 	w.t.Helper()
 	data, version, err := w.config.Store.Load(w.t.Context())
 	if err != nil {
@@ -415,20 +380,20 @@ func (w *world) change(f func(*document.Document) error) *world {
 	return w.restart()
 }
 
-func (w *world) prepare(cert *x509.Certificate, key crypto.Signer) *world {
+func (w *singleServer) prepare(cert *x509.Certificate, key crypto.Signer) *singleServer {
 	return w.change(func(d *document.Document) error {
 		return d.Prepare(td, document.Key{Signer: key}, w.config.Sealer, cert)
 	})
 }
 
-func (w *world) activate(id string) *world {
+func (w *singleServer) activate(id string) *singleServer {
 	return w.change(func(d *document.Document) error { return d.Promote(td, id) })
 }
 
 // TestCRLsAreSignedEarly checks that unchanged CRLs keep their number and content, even across a restart, until half of
 // their lifetime has passed.
 func TestCRLsAreSignedEarly(t *testing.T) {
-	w := start(t, t.TempDir(), true)
+	w := start(t, true)
 	w.refresh()
 	n := len(w.published)
 	version := w.authority.Document().Version
@@ -464,7 +429,7 @@ func TestCRLsAreSignedEarly(t *testing.T) {
 
 // A restore records only the last CRL number, without its content.
 func TestNumbersGoOnWithoutTheLastContent(t *testing.T) {
-	w := start(t, t.TempDir(), true)
+	w := start(t, true)
 	w = w.change(func(d *document.Document) error { d.State(td).CRLNumber = 41; return nil })
 	l := w.refresh()
 	for _, crl := range w.crls() {
@@ -480,7 +445,7 @@ func TestNumbersGoOnWithoutTheLastContent(t *testing.T) {
 // TestWithoutAnIssuanceLog checks that revocation by serial or identity works without an issuance log, and that
 // revocation by time or node fails with an error that names the remedy.
 func TestWithoutAnIssuanceLog(t *testing.T) {
-	w := start(t, t.TempDir(), false)
+	w := start(t, false)
 	cert := w.issue(web, "n1")
 	other := w.issue(db, "n1")
 	now := time.Now()
@@ -510,7 +475,7 @@ func TestWithoutAnIssuanceLog(t *testing.T) {
 // TestSerialThatNoLogHas checks that an unknown serial is still put on the CRL, since it may have been signed without
 // being logged. Revoking it again changes nothing, and the issuer's own serial is refused.
 func TestSerialThatNoLogHas(t *testing.T) {
-	w := start(t, t.TempDir(), true)
+	w := start(t, true)
 	if r := w.revoke(document.Predicate{Serial: "abcd"}); r.Count != 0 {
 		t.Errorf("%+v", r)
 	}
@@ -530,7 +495,7 @@ func TestSerialThatNoLogHas(t *testing.T) {
 // TestD13OtherReplicasLogsAreNamed checks that MissingLogs names each replica whose issuance log is unreachable or
 // absent.
 func TestD13OtherReplicasLogsAreNamed(t *testing.T) {
-	w := start(t, t.TempDir(), true)
+	w := start(t, true)
 	w = w.change(func(d *document.Document) error {
 		d.Logs = append(d.Logs, document.LogState{ID: 20000000, Key: "cluster.local/chancery/log/20000000+aabbccdd+key"}, document.LogState{ID: 20000001})
 		return nil
@@ -549,7 +514,7 @@ func TestD13OtherReplicasLogsAreNamed(t *testing.T) {
 func TestD22IssuerThatSignsNoCRLs(t *testing.T) {
 	dir := t.TempDir()
 	made := plug(t, dir, x509.KeyUsageCertSign)
-	w := start(t, dir, true, made)
+	w := start(t, true, made)
 	cert := w.issue(web, "n1")
 	if l := w.refresh(); len(l.CRLs) != 0 || len(l.Issuers) != 0 || l.Bundle == nil {
 		t.Errorf("%d CRLs, %d issuers", len(l.CRLs), len(l.Issuers))
@@ -566,7 +531,7 @@ func TestD22IssuerThatSignsNoCRLs(t *testing.T) {
 func TestD22PluggedInIssuerIsChanged(t *testing.T) {
 	dir := t.TempDir()
 	with := plug(t, dir, x509.KeyUsageCertSign|x509.KeyUsageCRLSign)
-	w := start(t, dir, true, with)
+	w := start(t, true, with)
 	first := must(w.authority.Signing.Issuer())
 	gone := w.issue(web, "n1")
 	live := w.issue(db, "n1")
@@ -643,7 +608,7 @@ func writePEM(t *testing.T, path string, data []byte) {
 // TestStoreThatFails checks that a revocation has no effect if the audit log cannot be written, and that Run applies a
 // stored revocation in the background.
 func TestStoreThatFails(t *testing.T) {
-	w := start(t, t.TempDir(), true)
+	w := start(t, true)
 	w.refresh()
 	cert := w.issue(web, "n1")
 	w.log.Close() // invariant 10: no audit, no effect

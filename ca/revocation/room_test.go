@@ -224,7 +224,7 @@ func (narrowShop) StatusRecordLimit() int { return 16 << 10 }
 func TestStatusRecordIsSharedInTurns(t *testing.T) {
 	f := smallFleet(t, MaxEntries, MaxFullEntries, "a")
 	a := f.replicas["a"]
-	a.statusRecords = statusrecord.Open(statusrecord.Config{Store: narrowShop{f.shop}, Sealer: f.sealer, Domain: td, Replica: "a", Logger: a.manager.config.Logger})
+	a.statusRecords = statusrecord.Open(statusrecord.Config{Store: narrowShop{f.shop}, Sealer: f.ca.Sealer, Domain: td, Replica: "a", Logger: a.manager.config.Logger})
 	a.manager.config.StatusRecords = a.statusRecords
 	a.log.UseSerialKey([32]byte{1}) // these serials cannot be packed
 	a.seedFor(flooder, 1500, day)
@@ -319,7 +319,7 @@ func TestTheContentOfANumberIsFixed(t *testing.T) {
 // However long a search takes, a revocation is stored, enforced and reported, and other certificates can renew.
 func TestRevokingDoesNotWaitForASearch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := start(t, t.TempDir(), true)
+		w := start(t, true)
 		bad := w.issue(web, "n1")
 		good := w.issue(db, "n1")
 		w.refresh()
@@ -344,7 +344,7 @@ func TestRevokingDoesNotWaitForASearch(t *testing.T) {
 }
 
 func TestIdentityIsRevokedWhileTheLogIsUnreadable(t *testing.T) {
-	w := start(t, t.TempDir(), true)
+	w := start(t, true)
 	bad := w.issue(web, "n1")
 	w.refresh()
 	must(0, w.issuance.Sequence())
@@ -361,7 +361,7 @@ func TestIdentityIsRevokedWhileTheLogIsUnreadable(t *testing.T) {
 // Searching only for the added revocations finds what a search for all of them does.
 func TestSearchForAddedRevocationsAgreesWithAFullOne(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
-	w := start(t, t.TempDir(), true)
+	w := start(t, true)
 	var all []*x509.Certificate
 	for range 30 {
 		id := fmt.Sprint(web, random.IntN(8))

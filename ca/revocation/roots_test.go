@@ -7,7 +7,6 @@ import (
 	"crypto/x509"
 	"errors"
 	"os"
-	"path/filepath"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -36,7 +35,7 @@ func (s *lockableKeys) Open(ctx context.Context, ref string) (crypto.Signer, err
 func TestRootCRL(t *testing.T) {
 	store := &lockableKeys{Store: memkeys.New()}
 	inStore := func(c *authority.Config) { c.Keys = store }
-	w := start(t, t.TempDir(), true, inStore)
+	w := start(t, true, inStore)
 	root := must(w.authority.Document().Active(td, document.KindRoot))
 	first := w.refresh()
 	if len(first.RootCRLs) != 1 || len(first.CRLs) != 1 {
@@ -48,7 +47,7 @@ func TestRootCRL(t *testing.T) {
 		crl.NextUpdate.Unix() != w.manager.numbers.listing.Until.Unix() { // the issuer's own end may cut its CRL shorter
 		t.Errorf("CRL %s until %s: %v", crl.Number, crl.NextUpdate, err)
 	}
-	if !bytes.Contains(must(os.ReadFile(filepath.Join(w.dir, "audit.jsonl"))), []byte(`"issuer":"`+root.ID+`"`)) {
+	if !bytes.Contains(must(os.ReadFile(w.replica.AuditFile)), []byte(`"issuer":"`+root.ID+`"`)) {
 		t.Error("the audit log has no record of it")
 	}
 
@@ -96,7 +95,7 @@ func (s *hangingKeys) Open(ctx context.Context, ref string) (crypto.Signer, erro
 
 func TestHangingRootKeyDoesNotBlockRevocations(t *testing.T) {
 	store := &hangingKeys{Store: memkeys.New(), release: make(chan struct{})}
-	w := start(t, t.TempDir(), true, func(c *authority.Config) { c.Keys = store })
+	w := start(t, true, func(c *authority.Config) { c.Keys = store })
 	root := must(w.authority.Document().Active(td, document.KindRoot))
 	store.hanging = root.KeyRef
 	if !process.Full() {

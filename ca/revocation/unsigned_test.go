@@ -14,7 +14,7 @@ import (
 func TestCertificateOfALostIssuerIsOnNoCRL(t *testing.T) {
 	dir := t.TempDir()
 	with := plug(t, dir, x509.KeyUsageCertSign|x509.KeyUsageCRLSign)
-	w := start(t, dir, true, with)
+	w := start(t, true, with)
 	first := must(w.authority.Signing.Issuer()).SKI()
 	cert := w.issue(web, "n1")
 	w.refresh()

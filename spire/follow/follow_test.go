@@ -30,8 +30,8 @@ import (
 
 var td = pkitest.Must(trust.ParseDomain("example.org"))
 
-// site is a leader whose document is in memory.
-type site struct {
+// memoryLeader is a leader whose document is in memory.
+type memoryLeader struct {
 	*testing.T
 	*Controller
 	own       *pkitest.CA
@@ -41,19 +41,19 @@ type site struct {
 	doc *document.Document
 }
 
-func (s *site) ReplicaName() string           { return "a" }
-func (s *site) Domain() trust.Domain          { return td }
-func (s *site) NextDocument() <-chan struct{} { return nil }
-func (s *site) IsLeader() bool                { return true }
-func (s *site) Counts() (int, int)            { return 0, 0 }
+func (s *memoryLeader) ReplicaName() string           { return "a" }
+func (s *memoryLeader) Domain() trust.Domain          { return td }
+func (s *memoryLeader) NextDocument() <-chan struct{} { return nil }
+func (s *memoryLeader) IsLeader() bool                { return true }
+func (s *memoryLeader) Counts() (int, int)            { return 0, 0 }
 
-func (s *site) Document() *document.Document {
+func (s *memoryLeader) Document() *document.Document {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.doc
 }
 
-func (s *site) Change(_ context.Context, f func(*document.Document) error) error {
+func (s *memoryLeader) Change(_ context.Context, f func(*document.Document) error) error {
 	next := s.Document().Clone()
 	next.Version++
 	if err := f(next); errors.Is(err, replica.ErrUnchanged) {
@@ -67,8 +67,8 @@ func (s *site) Change(_ context.Context, f func(*document.Document) error) error
 	return nil
 }
 
-func newSite(t *testing.T) *site {
-	s := &site{T: t, doc: document.New(), auditFile: filepath.Join(t.TempDir(), "audit.jsonl")}
+func newMemoryLeader(t *testing.T) *memoryLeader {
+	s := &memoryLeader{T: t, doc: document.New(), auditFile: filepath.Join(t.TempDir(), "audit.jsonl")}
 	s.own = s.addRoot()
 	log := pkitest.Must(audit.Open(s.auditFile))
 	t.Cleanup(func() { log.Close() })
@@ -79,7 +79,7 @@ func newSite(t *testing.T) *site {
 	return s
 }
 
-func (s *site) addRoot() *pkitest.CA {
+func (s *memoryLeader) addRoot() *pkitest.CA {
 	root := pkitest.New(s, "own", nil)
 	if err := s.doc.Add(td, document.KindRoot, document.Key{}, nil, root.Cert); err != nil {
 		s.Fatal(err)
@@ -103,7 +103,7 @@ func bundle(sequence uint64, roots []*pkitest.CA, keyIDs ...string) []byte {
 
 func cas(all ...*pkitest.CA) []*pkitest.CA { return all }
 
-func (s *site) follow(data []byte) *adminv1.FollowedStatus {
+func (s *memoryLeader) follow(data []byte) *adminv1.FollowedStatus {
 	s.Helper()
 	st, err := s.Admin().FollowBundle(s.Context(), &adminv1.FollowBundleRequest{Bundle: data})
 	if err != nil {
@@ -112,7 +112,7 @@ func (s *site) follow(data []byte) *adminv1.FollowedStatus {
 	return st
 }
 
-func (s *site) wantFollowed(when string, roots ...*pkitest.CA) {
+func (s *memoryLeader) wantFollowed(when string, roots ...*pkitest.CA) {
 	s.Helper()
 	got := pkitest.Must(s.Document().Bundle(td)).Followed()
 	if len(got) != len(roots) ||
@@ -121,7 +121,7 @@ func (s *site) wantFollowed(when string, roots ...*pkitest.CA) {
 	}
 }
 
-func (s *site) audited(text string) int {
+func (s *memoryLeader) audited(text string) int {
 	return strings.Count(string(pkitest.Must(os.ReadFile(s.auditFile))), text)
 }
 
@@ -154,7 +154,7 @@ func TestRefusalsHaveAReasonAndARecordAndChangeNothing(t *testing.T) {
 	for _, c := range []struct {
 		reason  string
 		q       *request
-		prepare func(*site)
+		prepare func(*memoryLeader)
 	}{
 		{ReasonInvalid, &request{Bundle: []byte("{")}, nil},
 		{ReasonInvalid, &request{}, nil},
@@ -166,14 +166,14 @@ func TestRefusalsHaveAReasonAndARecordAndChangeNothing(t *testing.T) {
 		{ReasonEndpoint, endpoint(&adminv1.FollowedEndpoint{Url: "http://" + missing.Listener.Addr().String()}), nil},
 		{ReasonEndpoint, endpoint(&adminv1.FollowedEndpoint{Url: missing.URL, SpiffeId: "spiffe://other/a"}), nil},
 		{ReasonFetch, endpoint(&adminv1.FollowedEndpoint{Url: missing.URL}), nil},
-		{ReasonNotFollowing, &request{Bundle: bundle(6, cas(spire)), UpdateOnly: true}, func(s *site) {
+		{ReasonNotFollowing, &request{Bundle: bundle(6, cas(spire)), UpdateOnly: true}, func(s *memoryLeader) {
 			pkitest.Must(s.Admin().DropFollowed(s.Context(), nil))
 		}},
-		{ReasonMigrating, &request{Bundle: bundle(6, cas(spire))}, func(s *site) {
+		{ReasonMigrating, &request{Bundle: bundle(6, cas(spire))}, func(s *memoryLeader) {
 			s.state().Rotation = &document.Rotation{Migration: &document.Migration{To: "new.example"}}
 		}},
 	} {
-		s := newSite(t)
+		s := newMemoryLeader(t)
 		s.follow(bundle(5, cas(spire), "K"))
 		if c.prepare != nil {
 			c.prepare(s)
@@ -188,7 +188,7 @@ func TestRefusalsHaveAReasonAndARecordAndChangeNothing(t *testing.T) {
 }
 
 func TestOnlyChangedKeysRaiseTheGeneration(t *testing.T) {
-	s := newSite(t)
+	s := newMemoryLeader(t)
 	first := pkitest.New(t, "spire", nil)
 	second := pkitest.New(t, "spire", nil)
 	generation := s.state().Generation
@@ -212,7 +212,7 @@ func TestOnlyChangedKeysRaiseTheGeneration(t *testing.T) {
 }
 
 func TestFormerRootsAndKeysDoNotReturnThroughSPIRE(t *testing.T) {
-	s := newSite(t)
+	s := newMemoryLeader(t)
 	spire := pkitest.New(t, "spire", nil)
 	next := s.addRoot()
 	stolenKey := strings.Repeat("0f", 16)
@@ -239,7 +239,7 @@ func TestFormerRootsAndKeysDoNotReturnThroughSPIRE(t *testing.T) {
 }
 
 func TestTaintedRootsAreNeitherSharedNorVerifyTheEndpoint(t *testing.T) {
-	s := newSite(t)
+	s := newMemoryLeader(t)
 	st := s.follow(bundle(1, cas(s.own), "K")) // SPIRE signs under the same root
 	roots := func() int { return len(pkitest.Must(verifier(s.state(), s.state().Followed, td)).Roots()) }
 	if len(st.GetRoots()) != 0 || len(st.GetProblems()) != 0 || roots() != 1 {
@@ -256,7 +256,7 @@ func TestTaintedRootsAreNeitherSharedNorVerifyTheEndpoint(t *testing.T) {
 }
 
 func TestOutdatedBundleIsReportedBeforeSPIREActivatesItsNextRoot(t *testing.T) {
-	s := newSite(t)
+	s := newMemoryLeader(t)
 	start := time.Now().Truncate(time.Second)
 	s.follow(bundle(1, cas(s.own, pkitest.New(t, "spire", nil, func(s *pkitest.Spec) {
 		s.NotBefore = start
@@ -270,7 +270,7 @@ func TestOutdatedBundleIsReportedBeforeSPIREActivatesItsNextRoot(t *testing.T) {
 }
 
 func TestPolledBundles(t *testing.T) {
-	s := newSite(t)
+	s := newMemoryLeader(t)
 	first := pkitest.New(t, "spire", nil)
 	second := pkitest.New(t, "spire", nil)
 	served := make(chan []byte, 1)

@@ -100,12 +100,12 @@ func guessSerial(data []byte) string {
 	return string(serial)
 }
 
-// ledger has the state of each serial. It is all that Log keeps of an entry: 33 bytes, so that a log of a million
+// serialStates has the state of each serial. It is all that Log keeps of an entry: 33 bytes, so that a log of a million
 // entries needs little memory. Keys and hashes are halves of SHA-256, for which finding a collision is impractical.
-type ledger map[[16]byte]standing
+type serialStates map[[16]byte]serialState
 
-// standing is the ledger's entry for one serial: the first half of its intent's fact.what, and its result so far.
-type standing struct {
+// serialState is what is kept for one serial: the first half of its intent's fact.what, and its result so far.
+type serialState struct {
 	what  [16]byte
 	state state
 }
@@ -121,7 +121,7 @@ const (
 const noIntent = "no intent precedes it: it was signed without being logged, or the log was modified"
 
 // enter checks an entry against the earlier ones, counts it in r, and returns any problem.
-func (l ledger) enter(f *fact, r *Report) (problem string) {
+func (l serialStates) enter(f *fact, r *Report) (problem string) {
 	sum := sha256.Sum256([]byte(f.serial))
 	key := [16]byte(sum[:16])
 	s, known := l[key]
@@ -131,7 +131,7 @@ func (l ledger) enter(f *fact, r *Report) (problem string) {
 		return "the serial already has an intent; serials must be unique"
 	case f.event == audit.Intent:
 		r.Intents++
-		l[key] = standing{what: what}
+		l[key] = serialState{what: what}
 		return ""
 	case !known:
 		return noIntent

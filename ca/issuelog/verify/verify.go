@@ -76,7 +76,7 @@ type verifier struct {
 	entries, hashes issuelog.TileTree
 	differing       []difference
 	earlierRoot     tlog.Hash
-	ledger          ledger
+	serials         serialStates
 	orphansUntil    int64       // before this index, a result's intent may have been pruned
 	level1          []tlog.Hash // the last tile of level 1 that was read,
 	level1Name      string      // and its name
@@ -101,7 +101,7 @@ func Log(ctx context.Context, c Config) (*Report, error) {
 	}
 	v := &verifier{r: r, report: &Report{
 		Origin: r.Checkpoint.Origin, Size: r.Checkpoint.Size, Root: r.Checkpoint.Root, Findings: []Finding{},
-	}, ledger: ledger{}}
+	}, serials: serialStates{}}
 	if c.Earlier != nil {
 		v.earlier, err = issuelog.ParseCheckpoint(c.Earlier, r.PublicKey)
 		if err != nil {
@@ -123,7 +123,7 @@ func Log(ctx context.Context, c Config) (*Report, error) {
 	v.checkRoot()
 	v.checkEarlier(c.EarlierName)
 	v.checkJournals()
-	for _, s := range v.ledger {
+	for _, s := range v.serials {
 		if s.state == intended {
 			v.report.Open++
 		}
@@ -185,7 +185,7 @@ func (r *Reader) readBundle(n int64) bundle {
 	return b
 }
 
-// take adds a bundle to both trees and the ledger.
+// take adds a bundle to both trees and to the states of the serials.
 func (v *verifier) take(n int64, b bundle) {
 	if b.tileErr != nil {
 		v.find(Finding{File: b.tile, Index: -1, Problem: b.tileErr.Error()})
@@ -231,7 +231,7 @@ func (v *verifier) take(n int64, b bundle) {
 func (v *verifier) judge(index int64, file string, f *fact) {
 	problem := f.problem
 	if problem == "" {
-		problem = v.ledger.enter(f, v.report)
+		problem = v.serials.enter(f, v.report)
 	}
 	if problem == noIntent && index < v.orphansUntil {
 		return

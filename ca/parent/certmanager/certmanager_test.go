@@ -91,7 +91,7 @@ func (a *api) sign(o map[string]any) map[string]any {
 	}
 	s := state("Ready", "True", "Issued", "")
 	s["certificate"] = base64.StdEncoding.EncodeToString(trust.EncodeCertificates(chain...))
-	s["ca"] = base64.StdEncoding.EncodeToString(trust.EncodeCertificates(a.peer.World.Root.Cert))
+	s["ca"] = base64.StdEncoding.EncodeToString(trust.EncodeCertificates(a.peer.Child.Root.Cert))
 	return s
 }
 
@@ -139,7 +139,7 @@ func TestContract(t *testing.T) {
 // A pending request is left in place and reused by the next attempt. A request that was denied, has failed or has a
 // different spec is recreated.
 func TestDeletedAndMadeAnew(t *testing.T) {
-	w := parenttest.NewWorld(t)
+	w := parenttest.NewChildCA(t)
 	p, a := serve(t, parenttest.NewPeer(w))
 	r := w.Renewer(p)
 	pending := func(map[string]any) map[string]any { return map[string]any{} }
@@ -203,7 +203,7 @@ func TestDeletedAndMadeAnew(t *testing.T) {
 
 // A status that cert-manager would not write causes an error that names the field.
 func TestBadStatus(t *testing.T) {
-	w := parenttest.NewWorld(t)
+	w := parenttest.NewChildCA(t)
 	p, a := serve(t, parenttest.NewPeer(w))
 	r := w.Renewer(p)
 	for want, change := range map[string]func(map[string]any){
@@ -228,7 +228,7 @@ func TestBadStatus(t *testing.T) {
 
 // A probe discards its key, so nothing may sign its request later.
 func TestProbeLeavesNoRequest(t *testing.T) {
-	w := parenttest.NewWorld(t)
+	w := parenttest.NewChildCA(t)
 	p, a := serve(t, parenttest.NewPeer(w))
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()

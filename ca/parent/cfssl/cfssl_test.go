@@ -121,7 +121,7 @@ func TestContract(t *testing.T) {
 
 // Each problem with the key, the chain file and the address is named, without the key.
 func TestRefusals(t *testing.T) {
-	w := parenttest.NewWorld(t)
+	w := parenttest.NewChildCA(t)
 	other := strings.Repeat("ab", 32)
 	for want, change := range map[string]func(*Config){
 		"400 Bad Request: invalid token": func(c *Config) { write(t, c.KeyFile, other, 0o600) },
@@ -169,7 +169,7 @@ func TestKeyIndirectionIsRejected(t *testing.T) {
 
 // A response with status 200 that does not report success is also a refusal.
 func TestSuccessThatIsNone(t *testing.T) {
-	w := parenttest.NewWorld(t)
+	w := parenttest.NewChildCA(t)
 	for body, want := range map[string]string{
 		`{"success": false, "errors": [{"code": 1, "message": "no"}]}`: "request rejected: no",
 		`{"success": true}`: "no reason given",

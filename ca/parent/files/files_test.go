@@ -35,7 +35,7 @@ func lay(t *testing.T, dir string, ca *parenttest.CA, root *x509.Certificate) {
 	}
 }
 
-func parentIn(w *parenttest.World, dir string, l plugged.Layout, ttl time.Duration) *Parent {
+func parentIn(w *parenttest.ChildCA, dir string, l plugged.Layout, ttl time.Duration) *Parent {
 	return New(Config{Dir: dir, Layout: l, Domain: w.Domain, TTL: ttl, Log: w.Log, LogID: func() uint32 { return w.Authority.LogID() }})
 }
 
@@ -44,7 +44,7 @@ func parentIn(w *parenttest.World, dir string, l plugged.Layout, ttl time.Durati
 func TestContract(t *testing.T) {
 	for name, l := range map[string]plugged.Layout{"cacerts": plugged.CACerts, "tls": plugged.TLS} {
 		t.Run(name, func(t *testing.T) {
-			w := parenttest.NewWorld(t)
+			w := parenttest.NewChildCA(t)
 			dir := filepath.Join(t.TempDir(), "parent")
 			r := w.Renewer(parentIn(w, dir, l, parenttest.Lifetime))
 			lay(t, dir, w.Above, w.Root.Cert)
@@ -137,7 +137,7 @@ func overwrite(t *testing.T, dir string, data []byte, names ...string) {
 
 // The parent's key signs nothing that the audit log does not have first.
 func TestInvariant10ParentInFilesSignsNothingWithoutALog(t *testing.T) {
-	w := parenttest.NewWorld(t)
+	w := parenttest.NewChildCA(t)
 	dir := filepath.Join(t.TempDir(), "parent")
 	lay(t, dir, w.Above, w.Root.Cert)
 	der, err := w.Authority.Requests.ForAdmin(context.Background(), "test", "", false)

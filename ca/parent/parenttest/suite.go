@@ -40,9 +40,9 @@ func Run(t *testing.T, c Config) {
 	t.Run("moves to a new root", func(t *testing.T) { newRoot(t, c) })
 }
 
-func start(t *testing.T, c Config) (*World, *Peer, *renewal.Renewer) {
+func start(t *testing.T, c Config) (*ChildCA, *Peer, *renewal.Renewer) {
 	t.Helper()
-	w := NewWorld(t)
+	w := NewChildCA(t)
 	p := NewPeer(w)
 	parent := c.Start(t, p)
 	t.Cleanup(func() { close(p.closed) }) // before the server of Start is closed, which waits for its handlers
@@ -85,7 +85,7 @@ func good(t *testing.T, c Config) {
 }
 
 // list returns the ways in which a parent can fail. inUse is when the active issuer expires.
-func list(t *testing.T, w *World, inUse time.Time) []failure {
+func list(t *testing.T, w *ChildCA, inUse time.Time) []failure {
 	stranger := NewCA(t, "above", NewCA(t, "root", nil, nil), nil) // of the same names
 	narrow := NewCA(t, "narrow", w.Root, func(c *x509.Certificate) {
 		c.MaxPathLen = 0

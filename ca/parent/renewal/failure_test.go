@@ -9,13 +9,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/chancery-project/chancery/ca"
-	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/authority"
-	"github.com/chancery-project/chancery/ca/keys"
+	"github.com/chancery-project/chancery/ca/catest"
 	"github.com/chancery-project/chancery/ca/plugged"
-	"github.com/chancery-project/chancery/ca/store"
-	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
@@ -28,20 +24,13 @@ func TestFailureWhileARootIssuesDirectly(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	state := pkitest.Must(store.CreateSQLite(t.Context(), filepath.Join(dir, "state.db")))
-	defer state.Close()
-	log := pkitest.Must(audit.Open(filepath.Join(dir, "audit.jsonl")))
-	defer log.Close()
 	var logged strings.Builder
-	c := authority.Config{
-		Domain: pkitest.Must(trust.ParseDomain("cluster.local")), Store: state, Log: log,
-		Sealer:   pkitest.Must(keys.CreateSealer(filepath.Join(dir, "state.key"))),
-		Logger:   slog.New(slog.NewTextHandler(&logged, nil)),
-		Profiles: []*ca.Profile{ca.ServerProfile()}, Plugged: &authority.Plugged{Dir: dir, Layout: plugged.CACerts},
-	}
-	pkitest.Must(authority.Init(t.Context(), c, "test"))
+	server := catest.New(t, func(c *authority.Config) {
+		c.Logger = slog.New(slog.NewTextHandler(&logged, nil))
+		c.Plugged = &authority.Plugged{Dir: dir, Layout: plugged.CACerts}
+	}).Open("server")
 
-	r := &Renewer{config: Config{Authority: pkitest.Must(authority.Open(t.Context(), c)), Logger: c.Logger}}
+	r := &Renewer{config: Config{Authority: server.Authority, Logger: server.Config.Logger}}
 	r.logFailure(errors.New("the parent is down"), time.Second)
 	if !strings.Contains(logged.String(), "the current issuer remains active") {
 		t.Errorf("the log has no warning:\n%s", &logged)

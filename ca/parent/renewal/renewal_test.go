@@ -25,7 +25,7 @@ import (
 
 // caller is a fake parent CA that signs locally or fails on demand, and records the time of each call.
 type caller struct {
-	w        *parenttest.World
+	w        *parenttest.ChildCA
 	lifetime time.Duration
 
 	mu    sync.Mutex // guards all below
@@ -96,7 +96,7 @@ func run(t *testing.T, c *caller) (r *renewal.Renewer, stop func()) {
 // The first issuer is requested immediately, and each later one while at least half of the current lifetime remains.
 func TestD20RenewsAtHalfOfTheLifetime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := &caller{w: parenttest.NewWorld(t), lifetime: parenttest.Lifetime}
+		c := &caller{w: parenttest.NewChildCA(t), lifetime: parenttest.Lifetime}
 		_, stop := run(t, c)
 		defer stop()
 		time.Sleep(5 * parenttest.Lifetime)
@@ -117,7 +117,7 @@ func TestD20RenewsAtHalfOfTheLifetime(t *testing.T) {
 // or an eighth of the remaining lifetime.
 func TestOutage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := &caller{w: parenttest.NewWorld(t), lifetime: parenttest.Lifetime}
+		c := &caller{w: parenttest.NewChildCA(t), lifetime: parenttest.Lifetime}
 		r, stop := run(t, c)
 		defer stop()
 		time.Sleep(time.Minute)
@@ -159,7 +159,7 @@ func TestOutage(t *testing.T) {
 // an error.
 func TestFaultOfWhoDroveBefore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := &caller{w: parenttest.NewWorld(t), lifetime: parenttest.Lifetime, fails: errors.New("the parent is down")}
+		c := &caller{w: parenttest.NewChildCA(t), lifetime: parenttest.Lifetime, fails: errors.New("the parent is down")}
 		r, stop := run(t, c)
 		defer stop()
 		synctest.Sleep(10 * time.Second) // the lease is renewed at this very instant
@@ -182,7 +182,7 @@ func TestFaultOfWhoDroveBefore(t *testing.T) {
 // An outage that outlasts the issuer stops issuance, and the parent is then retried frequently.
 func TestOutageBeyondTheIssuersLifetime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := &caller{w: parenttest.NewWorld(t), lifetime: parenttest.Lifetime}
+		c := &caller{w: parenttest.NewChildCA(t), lifetime: parenttest.Lifetime}
 		_, stop := run(t, c)
 		defer stop()
 		time.Sleep(time.Minute)
@@ -203,7 +203,7 @@ func TestOutageBeyondTheIssuersLifetime(t *testing.T) {
 // A call to a hung parent times out after a minute and is retried.
 func TestHangingParentIsAskedAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := &caller{w: parenttest.NewWorld(t), lifetime: parenttest.Lifetime, hangs: true}
+		c := &caller{w: parenttest.NewChildCA(t), lifetime: parenttest.Lifetime, hangs: true}
 		r, stop := run(t, c)
 		time.Sleep(5 * time.Minute)
 		if n := len(c.times()); n < 3 || r.Err() == nil {
@@ -226,7 +226,7 @@ func (b busy) RetryAfter() time.Duration { return b.after }
 
 func TestRetryAfter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := &caller{w: parenttest.NewWorld(t), lifetime: parenttest.Lifetime}
+		c := &caller{w: parenttest.NewChildCA(t), lifetime: parenttest.Lifetime}
 		_, stop := run(t, c)
 		defer stop()
 		time.Sleep(time.Minute)
@@ -244,7 +244,7 @@ func TestRetryAfter(t *testing.T) {
 // If the parent's clock is a few seconds ahead, activation of the issuer is delayed by those seconds.
 func TestParentsClockAhead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := &caller{w: parenttest.NewWorld(t), lifetime: parenttest.Lifetime, skew: 20 * time.Second}
+		c := &caller{w: parenttest.NewChildCA(t), lifetime: parenttest.Lifetime, skew: 20 * time.Second}
 		_, stop := run(t, c)
 		defer stop()
 		time.Sleep(15 * time.Second)
@@ -263,7 +263,7 @@ func TestParentsClockAhead(t *testing.T) {
 // than the current one, and the parent is not called in a tight loop.
 func TestParentNearItsExpiry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := parenttest.NewWorld(t)
+		w := parenttest.NewChildCA(t)
 		end := time.Now().Add(30 * time.Hour)
 		w.Above = parenttest.NewCA(t, "above", w.Root, func(c *x509.Certificate) { c.NotAfter = end })
 		c := &caller{w: w, lifetime: parenttest.Lifetime}
@@ -287,7 +287,7 @@ func TestParentNearItsExpiry(t *testing.T) {
 // If the parent grants less than half of the requested lifetime, the issuer is accepted and a warning is logged.
 func TestShorterThanAsked(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := &caller{w: parenttest.NewWorld(t), lifetime: parenttest.Lifetime / 3}
+		c := &caller{w: parenttest.NewChildCA(t), lifetime: parenttest.Lifetime / 3}
 		_, stop := run(t, c)
 		defer stop()
 		time.Sleep(2 * parenttest.Lifetime)
@@ -319,7 +319,7 @@ func (c *counting) Delete(ctx context.Context, ref string) error {
 func TestKeysAreInTheStore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := &counting{Store: memkeys.New()}
-		c := &caller{w: parenttest.NewWorldWithKeyStore(t, store), lifetime: parenttest.Lifetime, fails: errors.New("down")}
+		c := &caller{w: parenttest.NewChildCAWithKeyStore(t, store), lifetime: parenttest.Lifetime, fails: errors.New("down")}
 		_, stop := run(t, c)
 		time.Sleep(time.Hour)
 		if store.made != 1 {
@@ -343,7 +343,7 @@ func TestKeysAreInTheStore(t *testing.T) {
 // An issuer that an admin imports manually is treated like one obtained from the parent.
 func TestImportByHand(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := &caller{w: parenttest.NewWorld(t), lifetime: parenttest.Lifetime, fails: errors.New("down")}
+		c := &caller{w: parenttest.NewChildCA(t), lifetime: parenttest.Lifetime, fails: errors.New("down")}
 		_, stop := run(t, c)
 		defer stop()
 		time.Sleep(5 * time.Second)
@@ -369,7 +369,7 @@ func TestImportByHand(t *testing.T) {
 
 // A local failure before the call is not attributed to the parent, and a very long error is truncated for the log.
 func TestOwnFaultsAndLongReasons(t *testing.T) {
-	w := parenttest.NewWorld(t)
+	w := parenttest.NewChildCA(t)
 	c := &caller{w: w, lifetime: parenttest.Lifetime, fails: errors.New(strings.Repeat("x", 100_000))}
 	r := w.Renewer(c)
 	err := r.Renew(t.Context())
@@ -410,7 +410,7 @@ func (k *keeping) Abandon(_ context.Context, der []byte) error {
 
 func TestDiscardedRequestsAreAbandoned(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := parenttest.NewWorld(t)
+		w := parenttest.NewChildCA(t)
 		p := new(keeping)
 		r := w.Renewer(p)
 		ctx, cancel := context.WithCancel(t.Context())
@@ -433,7 +433,7 @@ func TestDiscardedRequestsAreAbandoned(t *testing.T) {
 // Whenever cert-manager replaces an aging root, the issuer must have six sevenths of its lifetime left.
 func TestEarlyRenewal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := &caller{w: parenttest.NewWorld(t), lifetime: parenttest.Lifetime}
+		c := &caller{w: parenttest.NewChildCA(t), lifetime: parenttest.Lifetime}
 		a := c.w.Authority
 		root := a.Sources.ExternalRoots()[0].Certificate
 		time.Sleep(root.NotAfter.Sub(root.NotBefore) / 3 * 2)

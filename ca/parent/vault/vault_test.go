@@ -103,7 +103,7 @@ func serve(t *testing.T, p *parenttest.Peer, e *engine) Config {
 	})
 	roots := filepath.Join(t.TempDir(), "roots.pem")
 	write(t, roots, string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: s.Certificate().Raw})), 0o644)
-	return Config{Address: "https://" + addr, Roots: roots, Namespace: "team", Mount: "pki/mesh", Domain: p.World.Domain, TTL: parenttest.Lifetime}
+	return Config{Address: "https://" + addr, Roots: roots, Namespace: "team", Mount: "pki/mesh", Domain: p.Child.Domain, TTL: parenttest.Lifetime}
 }
 
 func write(t *testing.T, path, text string, mode os.FileMode) {
@@ -151,7 +151,7 @@ func TestContractKubernetesLoginAndNamedIssuer(t *testing.T) {
 
 // A rejected credential never appears in the error, even if Vault echoes it.
 func TestSecretsStayOutOfErrors(t *testing.T) {
-	w := parenttest.NewWorld(t)
+	w := parenttest.NewChildCA(t)
 	p := parenttest.NewPeer(w)
 	c := serve(t, p, &engine{path: "/v1/pki/mesh/root/sign-intermediate", valid: map[string]bool{}})
 	c.TokenFile = filepath.Join(t.TempDir(), "token")
@@ -171,7 +171,7 @@ func TestSecretsStayOutOfErrors(t *testing.T) {
 
 // A bad token file is reported before any request is sent.
 func TestTokenFiles(t *testing.T) {
-	w := parenttest.NewWorld(t)
+	w := parenttest.NewChildCA(t)
 	dir := t.TempDir()
 	c := Config{Address: "https://vault.invalid", Mount: "pki", Domain: w.Domain, TTL: parenttest.Lifetime, TokenFile: filepath.Join(dir, "token")}
 	for want, make := range map[string]func(){

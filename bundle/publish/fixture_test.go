@@ -68,8 +68,8 @@ func pemOf(roots ...*x509.Certificate) string {
 	return string(must(trust.NewBundle(td, 1, roots)).PEM())
 }
 
-// world is a publisher with the rights of deploy/kubernetes and no others, and a label of its own for namespaces.
-type world struct {
+// writerFixture is a publisher with the rights of deploy/kubernetes and no others, and a label of its own for namespaces.
+type writerFixture struct {
 	*apiserver.Server
 	t         testing.TB
 	signer    string
@@ -84,7 +84,7 @@ type world struct {
 }
 
 // role is the shipped one for this test's names, without some verbs.
-func (w *world) role(without ...string) []rbacv1.PolicyRule {
+func (w *writerFixture) role(without ...string) []rbacv1.PolicyRule {
 	data := must(os.ReadFile("../../deploy/kubernetes/publishing/rbac.yaml"))
 	role := new(rbacv1.ClusterRole)
 	if err := yaml.UnmarshalStrict([]byte(strings.Split(string(data), "\n---\n")[0]), role); err != nil {
@@ -140,13 +140,13 @@ func account(t testing.TB, s *apiserver.Server, rules []rbacv1.PolicyRule) (*res
 
 var counter atomic.Int64
 
-type option func(*world, *WriterConfig)
+type option func(*writerFixture, *WriterConfig)
 
-// newWorld makes a publisher and runs it.
-func newWorld(t testing.TB, s *apiserver.Server, roots []*x509.Certificate, options ...option) *world {
+// newWriterFixture makes a publisher and runs it.
+func newWriterFixture(t testing.TB, s *apiserver.Server, roots []*x509.Certificate, options ...option) *writerFixture {
 	t.Helper()
 	n := counter.Add(1)
-	w := &world{
+	w := &writerFixture{
 		Server: s, t: t, signer: fmt.Sprintf("chancery.dev/test-%d", n), label: fmt.Sprintf("test-%d", n), registry: prometheus.NewRegistry(),
 		names: []string{fmt.Sprintf("%s-%d", istioMap, n), fmt.Sprintf("%s-%d", ownMap, n)},
 	}
@@ -178,21 +178,21 @@ func newWorld(t testing.TB, s *apiserver.Server, roots []*x509.Certificate, opti
 	return w
 }
 
-func (w *world) Bundle() (*trust.Bundle, error) { return w.bundle.Load(), nil }
+func (w *writerFixture) Bundle() (*trust.Bundle, error) { return w.bundle.Load(), nil }
 
-func (w *world) IsLeader() bool { return w.isLeader.Load() }
+func (w *writerFixture) IsLeader() bool { return w.isLeader.Load() }
 
 // changingPin is a Pin that holds a string.
 type changingPin struct{ *atomic.Value }
 
 func (p changingPin) ServerPin() string { return p.Load().(string) }
 
-func (w *world) set(generation uint64, roots ...*x509.Certificate) {
+func (w *writerFixture) set(generation uint64, roots ...*x509.Certificate) {
 	w.bundle.Store(must(trust.NewBundle(td, generation, roots)))
 }
 
 // namespace makes one that is selected, or not.
-func (w *world) namespace(selected bool) string {
+func (w *writerFixture) namespace(selected bool) string {
 	w.t.Helper()
 	ns := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{GenerateName: "app-"}}
 	if selected {
@@ -201,12 +201,12 @@ func (w *world) namespace(selected bool) string {
 	return must(w.Client.CoreV1().Namespaces().Create(w.t.Context(), ns, metav1.CreateOptions{})).Name
 }
 
-func (w *world) configMap(ns, name string) (*corev1.ConfigMap, error) {
+func (w *writerFixture) configMap(ns, name string) (*corev1.ConfigMap, error) {
 	return w.Client.CoreV1().ConfigMaps(ns).Get(w.t.Context(), name, metav1.GetOptions{})
 }
 
 // has waits until a key of a ConfigMap has a value.
-func (w *world) has(ns, name, key, value string) *corev1.ConfigMap {
+func (w *writerFixture) has(ns, name, key, value string) *corev1.ConfigMap {
 	w.t.Helper()
 	var c *corev1.ConfigMap
 	process.Eventually(w.t, process.Timeout, ns+"/"+name+" has what it should", func() (err error) {
@@ -221,7 +221,7 @@ func (w *world) has(ns, name, key, value string) *corev1.ConfigMap {
 	return c
 }
 
-func (w *world) trusts(version, roots string) *certificatesv1.ClusterTrustBundle {
+func (w *writerFixture) trusts(version, roots string) *certificatesv1.ClusterTrustBundle {
 	w.t.Helper()
 	var b *certificatesv1.ClusterTrustBundle
 	process.Eventually(w.t, process.Timeout, version+" has its roots", func() (err error) {
@@ -237,7 +237,7 @@ func (w *world) trusts(version, roots string) *certificatesv1.ClusterTrustBundle
 }
 
 // published waits until nothing is unpublished.
-func (w *world) published() {
+func (w *writerFixture) published() {
 	w.t.Helper()
 	process.Eventually(w.t, process.Timeout, "all is published", func() error {
 		if left := w.publisher.Unpublished(); len(left) > 0 {
@@ -247,7 +247,7 @@ func (w *world) published() {
 	})
 }
 
-func (w *world) failing(words ...string) {
+func (w *writerFixture) failing(words ...string) {
 	w.t.Helper()
 	process.Eventually(w.t, process.Timeout, "the trouble is told", func() error {
 		err := w.publisher.Err()

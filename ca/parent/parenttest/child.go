@@ -16,7 +16,6 @@ import (
 	"net"
 	"net/http"
 	"net/url"
-	"path/filepath"
 	"strings"
 	"sync"
 	"testing"
@@ -27,6 +26,7 @@ import (
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/authority"
+	"github.com/chancery-project/chancery/ca/catest"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/parent/renewal"
 	"github.com/chancery-project/chancery/ca/store"
@@ -86,8 +86,9 @@ func (c *CA) Sign(template *x509.Certificate, pub crypto.PublicKey) (*x509.Certi
 	return x509.ParseCertificate(der)
 }
 
-// World is a server's authority under an external root, together with that root and an intermediate that signs issuers.
-type World struct {
+// ChildCA is a server's authority under an external root, together with that root and an intermediate that signs
+// issuers.
+type ChildCA struct {
 	Domain    trust.Domain
 	Root      *CA // pinned
 	Above     *CA // signs issuers
@@ -122,62 +123,47 @@ func (l *Text) String() string {
 	return l.b.String()
 }
 
-// NewWorld makes a world whose server has no issuer yet.
-func NewWorld(t testing.TB) *World {
+// NewChildCA makes a CA whose server has no issuer yet.
+func NewChildCA(t testing.TB) *ChildCA {
 	t.Helper()
-	return NewWorldWithKeyStore(t, nil)
+	return NewChildCAWithKeyStore(t, nil)
 }
 
-// NewWorldWithKeyStore creates a world whose server has no issuer yet, and keeps its keys in a store.
-func NewWorldWithKeyStore(t testing.TB, keyStore keys.Store) *World {
+// NewChildCAWithKeyStore creates a CA whose server has no issuer yet, and keeps its keys in a store.
+func NewChildCAWithKeyStore(t testing.TB, keyStore keys.Store) *ChildCA {
 	t.Helper()
-	td, err := trust.ParseDomain("cluster.local")
-	if err != nil {
-		t.Fatal(err)
-	}
-	w := &World{Domain: td, Registry: prometheus.NewRegistry(), Logged: new(Text), stop: func() {}}
+	w := &ChildCA{Domain: catest.Domain, Registry: prometheus.NewRegistry(), Logged: new(Text), stop: func() {}}
 	w.Root = NewCA(t, "root", nil, nil)
 	w.Above = NewCA(t, "above", w.Root, nil)
-	dir := t.TempDir()
-	st, err := store.CreateSQLite(t.Context(), filepath.Join(dir, "state.db"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { st.Close() })
-	w.Store = st
-	sealer, err := keys.CreateSealer(filepath.Join(dir, "state.key"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	w.Log, err = audit.Open(filepath.Join(dir, "audit.jsonl"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { w.Log.Close() })
-	w.profile, err = ca.NewProfile("workload", ca.ProfileConfig{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	w.config = authority.Config{
-		Domain: td, Store: st, Sealer: sealer, Log: w.Log, Logger: slog.New(slog.NewTextHandler(w.Logged, nil)),
-		Profiles: []*ca.Profile{w.profile, ca.ServerProfile()}, Roots: []*x509.Certificate{w.Root.Cert}, Parented: true,
-		Keys: keyStore,
-	}
-	if _, err := authority.Init(t.Context(), w.config, "test"); err != nil {
-		t.Fatal(err)
-	}
-	w.Open(t)
+	c := catest.New(t, func(c *authority.Config) {
+		c.Logger = slog.New(slog.NewTextHandler(w.Logged, nil))
+		c.Roots = []*x509.Certificate{w.Root.Cert}
+		c.Parented = true
+		c.Keys = keyStore
+	})
+	server := c.Open("server")
+	w.Store = c.SQLite
+	w.Log = server.Log
+	w.profile = c.Profiles[0]
+	w.config = server.Config
+	w.lead(t, server.Authority)
 	t.Cleanup(func() { w.stop() })
 	return w
 }
 
 // Open opens the authority, as a start of the server does.
-func (w *World) Open(t testing.TB) {
+func (w *ChildCA) Open(t testing.TB) {
 	t.Helper()
 	k, err := authority.Open(t.Context(), w.config)
 	if err != nil {
 		t.Fatal(err)
 	}
+	w.lead(t, k)
+}
+
+// lead makes k the server's authority, and keeps it the leader.
+func (w *ChildCA) lead(t testing.TB, k *authority.Manager) {
+	t.Helper()
 	w.Authority = k
 	if !k.TakeLease(t.Context()) {
 		t.Fatal("the server does not drive")
@@ -197,8 +183,8 @@ func (w *World) Open(t testing.TB) {
 	w.stop = func() { cancel(); wg.Wait() }
 }
 
-// Renewer returns a renewer that asks the given parent. It replaces the world's metrics registry.
-func (w *World) Renewer(p renewal.Parent) *renewal.Renewer {
+// Renewer returns a renewer that asks the given parent. It replaces the CA's metrics registry.
+func (w *ChildCA) Renewer(p renewal.Parent) *renewal.Renewer {
 	w.Registry = prometheus.NewRegistry()
 	return renewal.New(renewal.Config{
 		Name: "test", Parent: p, Authority: w.Authority, Domain: w.Domain, Requested: Lifetime, MinLifetime: time.Hour,
@@ -207,7 +193,7 @@ func (w *World) Renewer(p renewal.Parent) *renewal.Renewer {
 }
 
 // Metric returns a sample; labels are "name=value". It fails the test if there is none.
-func (w *World) Metric(t testing.TB, name string, labels ...string) float64 {
+func (w *ChildCA) Metric(t testing.TB, name string, labels ...string) float64 {
 	t.Helper()
 	families, err := w.Registry.Gather()
 	if err != nil {
@@ -236,7 +222,7 @@ func (w *World) Metric(t testing.TB, name string, labels ...string) float64 {
 }
 
 // Issue issues one workload's certificate, verifies it as a peer would, and returns it.
-func (w *World) Issue(t testing.TB) *x509.Certificate {
+func (w *ChildCA) Issue(t testing.TB) *x509.Certificate {
 	t.Helper()
 	issuer, err := w.Authority.Signing.Issuer()
 	if err != nil {
@@ -285,7 +271,7 @@ const (
 // Peer scripts the parent's server. A test provides the server for its protocol, and that server asks the Peer how to
 // answer.
 type Peer struct {
-	World *World
+	Child *ChildCA
 
 	mu     sync.Mutex // guards all below
 	sign   func(*x509.CertificateRequest) ([]*x509.Certificate, error)
@@ -380,9 +366,9 @@ func issues(by *CA, lifetime time.Duration, change func(*x509.Certificate)) func
 
 var errRefused = errors.New("the policy says no")
 
-// NewPeer returns a peer that signs valid issuers with the world's intermediate. Tests outside the suite use it too.
-func NewPeer(w *World) *Peer {
-	p := &Peer{World: w, closed: make(chan struct{}), hung: make(chan struct{}, 1)}
+// NewPeer returns a peer that signs valid issuers with the CA's intermediate. Tests outside the suite use it too.
+func NewPeer(w *ChildCA) *Peer {
+	p := &Peer{Child: w, closed: make(chan struct{}), hung: make(chan struct{}, 1)}
 	p.set(issues(w.Above, Lifetime, nil), "")
 	return p
 }

@@ -194,14 +194,14 @@ func TestStatusIsCriticalWhileAnUnsupportedAgentRuns(t *testing.T) {
 
 		t.Log("`why` learns of it only for its own pod")
 		for pod, want := range map[string]bool{"outdated": true, "api": false} {
-			refusals := m.servers[0].distributor.Agents().RefusalsOf(func(a hub.Agent) bool { return strings.HasSuffix(a.ID, pod) })
+			refusals := m.servers[0].distributor.Agents().Refusals.Matching(func(a hub.Agent) bool { return strings.HasSuffix(a.ID, pod) })
 			if (len(refusals) == 1) != want {
 				t.Errorf("the refusals of %s are %v", pod, refusals)
 			}
 		}
 
 		t.Log("a revocation does not count as delivered to it")
-		list := must(m.servers[0].distributor.ListRevocations(m.asAdmin(), nil))
+		list := must(m.servers[0].distributor.Admin.ListRevocations(m.asAdmin(), nil))
 		if list.GetAgents() != list.GetAcknowledged()+1 || !strings.Contains(fmt.Sprint(list.GetNotEnforcing()), "outdated") {
 			t.Errorf("the revocations are listed as %v", list)
 		}

@@ -26,6 +26,10 @@
 // A phase finishes when all of its gates pass at the same time. In every phase but retire, the successor gate requires
 // a complete, untainted successor. A rollback swaps the two sides and returns to activate, so the same gates apply.
 //
+// [Next] and [Gates] begin with a phaseInput. Each gate is a small type, in a file gate_*.go, that takes from it what
+// it needs. The gates read the status records through replicaStatus and phaseReports. failureRule, expiryRule and
+// deadlineRule may pause the rotation or override its gates, and a transition begins the next phase.
+//
 // # Failures and undo
 //
 // A planned rotation pauses when a record reports a failure that began during it. If the successor has signed by then,
@@ -62,7 +66,7 @@
 //	stragglers  consumers known only to a dead replica: its certificates have expired
 //	readers     readers of published roots: Evidence.Floor has passed since all replicas and copies had the roots;
 //	            programs that poll files: Evidence.Polling has passed since the last unconfirmed files had them
-//	restarts    Linkerd proxies: their pods started with the new root (Evidence.Holders), or with the old one
+//	restarts    Linkerd proxies: their pods started with the new root (Evidence.LinkerdTrust), or with the old one
 //	            while the new root's cross-certificate is served
 //	issuers     workloads of downstream servers: each has reported that its own gates pass, or its issuers have expired
 //	spire       SPIRE's workloads: its bundle, as recorded in the document, has had the new root for long enough

@@ -26,7 +26,7 @@ func TestALostLogMattersUntilItsCertificatesExpire(t *testing.T) {
 				f := newFleet(t, "a")
 				a := f.replicas["a"]
 				for _, ttl := range c.maxTTLs {
-					f.profile = must(ca.NewProfile("workload", ca.ProfileConfig{MaxTTL: ttl.String()}))
+					f.ca.Profiles = []*ca.Profile{must(ca.NewProfile("workload", ca.ProfileConfig{MaxTTL: ttl.String()}))}
 					f.open("b").end()
 				}
 				a.authority.Refresh(t.Context())

@@ -175,7 +175,7 @@ func TestLeaderPolls(t *testing.T) {
 	w := newPartnership(t).serve()
 	a := w.server("a", w.federated())
 	b := w.server("b", w.federated())
-	if !a.k.TakeLease(t.Context()) {
+	if !a.k.Election.TakeLease(t.Context()) {
 		t.Fatal("a does not drive")
 	}
 	a.run(t)
@@ -243,7 +243,7 @@ func TestUnknownAuthority(t *testing.T) {
 func TestInvariant10AuditBeforeTrust(t *testing.T) {
 	w := newPartnership(t).serve()
 	a := w.server("a", w.federated())
-	if !a.k.TakeLease(t.Context()) {
+	if !a.k.Election.TakeLease(t.Context()) {
 		t.Fatal("a does not drive")
 	}
 	if _, err := a.ImportTrust(t.Context(), &chanceryv1.ImportTrustRequest{TrustDomain: "c.example", Bundle: w.json()}); err != nil {
@@ -411,7 +411,7 @@ func TestRelationshipThatLeft(t *testing.T) {
 		names := func() int { return len(a.k.Document().Federated) }
 		drive := func(d time.Duration) {
 			for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(time.Second) {
-				a.k.TakeLease(t.Context())
+				a.k.Election.TakeLease(t.Context())
 			}
 		}
 		time.Sleep(time.Hour) // this replica is not the leader

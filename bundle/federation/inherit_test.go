@@ -18,7 +18,7 @@ func TestAnInheritedBundleLastsOnlyWhileSomethingRefreshesIt(t *testing.T) {
 				relations = w.federated()
 			}
 			s := w.server("a", relations)
-			if !s.k.TakeLease(t.Context()) {
+			if !s.k.Election.TakeLease(t.Context()) {
 				t.Fatal("the server does not lead")
 			}
 			if err := s.k.Change(t.Context(), func(next *document.Document) (err error) {

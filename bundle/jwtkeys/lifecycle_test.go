@@ -161,7 +161,7 @@ func TestTaint(t *testing.T) {
 		if !slices.Contains(list.GetReplicasBehind(), "b") || a.signsWith() != errNoKey.Error() {
 			t.Errorf("the response is %v, and a signs with %s", list, a.signsWith())
 		}
-		if err := b.CheckHighWaterMark(a.HighWaterMark()); err != nil { // as an agent that moves from a to b
+		if err := b.AgentMarks.Check(a.AgentMarks.Current()); err != nil { // as an agent that moves from a to b
 			t.Fatal(err)
 		}
 		if _, err := b.c.Signer.Active(); !errors.Is(err, replica.ErrTainted) {

@@ -64,7 +64,7 @@ func openAsLeader(t *testing.T, c Config) *Manager {
 
 func lead(t *testing.T, k *Manager) {
 	t.Helper()
-	if !k.TakeLease(t.Context()) {
+	if !k.Election.TakeLease(t.Context()) {
 		t.Fatalf("replica %s does not drive", k.ReplicaName())
 	}
 }

@@ -39,7 +39,7 @@ func load(ctx context.Context, c Config) (*Manager, error) {
 	a := newManager(c, r)
 	r.OnTake(a.take)
 	r.OnWrite(a.deleter.afterWrite)
-	r.SetLeaderCheck(a.checkCanLead)
+	r.Election.SetLeaderCheck(a.checkCanLead)
 	return a, nil
 }
 

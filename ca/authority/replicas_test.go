@@ -376,7 +376,7 @@ func TestLeaderThatLostItsKeysLeavesThemToOthers(t *testing.T) {
 	other.Keys = shared
 	b := open(t, other)
 	a.Refresh(t.Context())
-	if a.Renewer.reconcile(t.Context(), time.Now()); !a.TakeLease(t.Context()) {
+	if a.Renewer.reconcile(t.Context(), time.Now()); !a.Election.TakeLease(t.Context()) {
 		t.Fatal("one that is well gives the lease up")
 	}
 	locked.shut.Store(true)
@@ -385,7 +385,7 @@ func TestLeaderThatLostItsKeysLeavesThemToOthers(t *testing.T) {
 	if a.Document().Prepared(c.Domain) != nil {
 		t.Fatal("there is an issuer without the root's key")
 	}
-	if a.TakeLease(t.Context()) {
+	if a.Election.TakeLease(t.Context()) {
 		t.Error("it keeps the lease")
 	}
 	lead(t, b)
@@ -510,7 +510,7 @@ func TestNoStoreCallOnTheIssuingPath(t *testing.T) {
 	for range 200 {
 		issue(t, k)
 		_, _ = k.Fresh()
-		_, _, _ = k.HighWaterMark()
+		_, _, _ = k.AgentMarks.Current()
 		if k.Err() != nil || k.Document() == nil || !k.IsLeader() {
 			t.Fatal("not well")
 		}
@@ -832,7 +832,7 @@ func interleave(t *testing.T, rng *rand.Rand) {
 			case 0, 1:
 				k.Refresh(t.Context())
 			case 2, 3:
-				k.TakeLease(t.Context())
+				k.Election.TakeLease(t.Context())
 			case 4: // a pause, during which the document and the lease may become stale
 				time.Sleep(time.Duration(rng.IntN(20)) * time.Second)
 			case 5: // killed, and started again

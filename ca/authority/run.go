@@ -27,7 +27,7 @@ const reconcileEvery = time.Minute
 
 func (a *Manager) reconcileLoop(ctx context.Context) {
 	a.Activator.running = time.Now()
-	loop := task.Loop{Wake: a.wake, Changed: task.Signals{a.Elected}}
+	loop := task.Loop{Wake: a.wake, Changed: task.Signals{a.Election.Elected}}
 	loop.RunTimed(ctx, func(ctx context.Context) (time.Duration, error) {
 		a.Reconcile(ctx)
 		i := a.Signing.InUse()

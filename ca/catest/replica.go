@@ -46,7 +46,7 @@ func (r *Replica) openIssuanceLog(dir string, id uint32) {
 // Lead takes the lease once, and returns r. The lease must be free.
 func (r *Replica) Lead() *Replica {
 	r.t.Helper()
-	if !r.Authority.TakeLease(r.t.Context()) {
+	if !r.Authority.Election.TakeLease(r.t.Context()) {
 		r.t.Fatalf("%s did not become the leader", r.Config.Replica)
 	}
 	return r

@@ -17,19 +17,19 @@ func TestD4WokenReplicaAsksFirst(t *testing.T) {
 	b := w.open(w.config("b"))
 	sleep := func() (woken time.Time) {
 		t.Helper()
-		a.lastRun.Store(time.Now().Add(-doze - time.Second).UnixNano())
+		a.suspension.lastRun.Store(time.Now().Add(-doze - time.Second).UnixNano())
 		if err := a.MaySign(); !errors.Is(err, ErrWoken) {
 			t.Errorf("before anybody has noticed: %v", err)
 		}
 		woken = time.Now()
-		a.pulse(woken)
-		a.pulse(woken.Add(time.Second))
+		a.suspension.pulse(woken)
+		a.suspension.pulse(woken.Add(time.Second))
 		if err := a.MaySign(); !errors.Is(err, ErrWoken) {
 			t.Errorf("awake, and it has not asked: %v", err)
 		}
 		return woken
 	}
-	a.pulse(time.Now())
+	a.suspension.pulse(time.Now())
 	if err := a.MaySign(); err != nil {
 		t.Fatal(err)
 	}

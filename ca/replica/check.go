@@ -10,7 +10,7 @@ import (
 // name. It writes nothing. Domain must be the name of the document's lineage.
 func (c Config) Check(doc *document.Document, data []byte) error {
 	c.Logger = slog.New(slog.DiscardHandler)
-	if err := (&Replica{config: c}).checkMark(doc, data); err != nil {
+	if err := (&markKeeper{config: &c}).check(doc, data); err != nil {
 		return err
 	}
 	return doc.CheckRegister(c.Name, c.Issuance)

@@ -40,7 +40,7 @@ func FuzzMark(f *testing.F) {
 func FuzzCarriedMark(f *testing.F) {
 	sealer := must(keys.CreateSealer(filepath.Join(f.TempDir(), "key")))
 	newHold := func() *Replica {
-		h := &Replica{config: Config{Domain: td, Sealer: sealer, Logger: slog.New(slog.DiscardHandler)}, wake: make(chan struct{}, 1)}
+		h := newReplica(Config{Domain: td, Sealer: sealer, Logger: slog.New(slog.DiscardHandler)})
 		doc := document.New()
 		doc.Version = 5
 		h.snapshot.Store(doc)
@@ -49,14 +49,14 @@ func FuzzCarriedMark(f *testing.F) {
 	}
 	made := map[[2]uint64][]byte{}
 	for _, m := range [][2]uint64{{7, 0}, {9, 8}, {9, 4}, {3, 2}} {
-		made[m] = sealer.MAC(newHold().markText(m[0], m[1]))
+		made[m] = sealer.MAC(newHold().AgentMarks.text(m[0], m[1]))
 		f.Add(m[0], m[1], made[m])
 	}
 	f.Add(uint64(9), uint64(0), made[[2]uint64{9, 8}])
 	f.Add(uint64(0), uint64(0), []byte{})
 	f.Fuzz(func(t *testing.T, version, tainted uint64, mac []byte) {
 		h := newHold()
-		taken := h.CheckHighWaterMark(version, tainted, mac) == nil
+		taken := h.AgentMarks.Check(version, tainted, mac) == nil
 		if want := bytes.Equal(mac, made[[2]uint64{version, tainted}]) && len(mac) > 0; taken != want {
 			t.Fatalf("version %d, tainted %d, %x: taken %v", version, tainted, mac, taken)
 		}

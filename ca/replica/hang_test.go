@@ -87,7 +87,7 @@ func TestStoreThatHangs(t *testing.T) {
 			h.Document()
 			h.Fresh()
 			h.IsLeader()
-			h.HighWaterMark()
+			h.AgentMarks.Current()
 			if err := h.Err(); err != nil {
 				t.Errorf("a store that hangs is no reason not to serve: %v", err)
 			}

@@ -21,7 +21,7 @@ func TestPausedLeaderThatWakesWritesNothing(t *testing.T) {
 				w := newSharedStore(t)
 				a := w.open(w.config("a"))
 				b := w.open(w.config("b"))
-				if !a.TakeLease(t.Context()) || b.TakeLease(t.Context()) {
+				if !a.Election.TakeLease(t.Context()) || b.Election.TakeLease(t.Context()) {
 					t.Fatal("the first one should drive")
 				}
 				if err := a.ChangeAsLeader(t.Context(), count); err != nil {
@@ -29,11 +29,11 @@ func TestPausedLeaderThatWakesWritesNothing(t *testing.T) {
 				}
 				time.Sleep(leaseDuration + time.Second) // a is paused
 				if clockStood {
-					l := *a.lease.Load()
+					l := *a.Election.lease.Load()
 					l.until = time.Now().Add(leaseDuration)
-					a.lease.Store(&l)
+					a.Election.lease.Store(&l)
 				}
-				if !b.TakeLease(t.Context()) {
+				if !b.Election.TakeLease(t.Context()) {
 					t.Fatal("nobody drives")
 				}
 				if err := b.ChangeAsLeader(t.Context(), count); err != nil {
@@ -54,7 +54,7 @@ func TestPausedLeaderThatWakesWritesNothing(t *testing.T) {
 				if clockStood && a.Document().Version != before.Version {
 					t.Error("it did not learn by the conflict")
 				}
-				if !b.IsLeader() || a.TakeLease(t.Context()) {
+				if !b.IsLeader() || a.Election.TakeLease(t.Context()) {
 					t.Error("the lease went back")
 				}
 			})
@@ -71,10 +71,10 @@ func TestPausedBeforeItsTerm(t *testing.T) {
 		b := w.open(w.config("b"))
 		until := time.Now().Add(leaseDuration)
 		time.Sleep(leaseDuration + time.Second)
-		if !b.TakeLease(t.Context()) {
+		if !b.Election.TakeLease(t.Context()) {
 			t.Fatal("nobody drives")
 		}
-		if err := a.beginTerm(t.Context(), until); !errors.Is(err, ErrNotLeader) {
+		if err := a.Election.beginTerm(t.Context(), until); !errors.Is(err, ErrNotLeader) {
 			t.Errorf("got %v", err)
 		}
 		if doc, _ := w.stored(); doc.Leader.Replica != "b" || !b.IsLeader() {
@@ -117,7 +117,7 @@ func TestLeaseGoesOn(t *testing.T) {
 			t.Errorf("%s drives", first.ReplicaName())
 		}
 		select {
-		case <-first.Elected():
+		case <-first.Election.Elected():
 		default:
 			t.Error("it is not told that it drives")
 		}
@@ -134,7 +134,7 @@ func TestLeaseGoesOn(t *testing.T) {
 			t.Errorf("%s drives, in term %d", second.ReplicaName(), second.Document().Leader.Term)
 		}
 		// The second leader crashes without releasing the lease.
-		second.lease.Store(nil)
+		second.Election.lease.Store(nil)
 		stop[second.ReplicaName()]()
 		delete(holds, second.ReplicaName())
 		time.Sleep(leaseDuration + leaseEvery*12/10)
@@ -149,11 +149,11 @@ func TestLeaseGoesOn(t *testing.T) {
 func TestSameReplicaAgain(t *testing.T) {
 	w := newSharedStore(t)
 	before := w.open(w.config("a"))
-	if !before.TakeLease(t.Context()) {
+	if !before.Election.TakeLease(t.Context()) {
 		t.Fatal("it does not drive")
 	}
 	after := w.open(w.config("a"))
-	if !after.TakeLease(t.Context()) {
+	if !after.Election.TakeLease(t.Context()) {
 		t.Fatal("it does not drive")
 	}
 	if err := before.ChangeAsLeader(t.Context(), count); !errors.Is(err, ErrNotLeader) {
@@ -198,7 +198,7 @@ func TestLeaderThatCannotActReleasesTheLease(t *testing.T) {
 		a := w.open(w.config("a"))
 		b := w.open(w.config("b"))
 		var broken atomic.Bool
-		a.SetLeaderCheck(func() error {
+		a.Election.SetLeaderCheck(func() error {
 			if broken.Load() {
 				return errors.New("its key cannot be opened")
 			}
@@ -238,9 +238,9 @@ func TestLeaderThatCannotActReleasesTheLease(t *testing.T) {
 func TestALoneReplicaLeadsWhateverIsWrong(t *testing.T) {
 	w := newSharedStore(t)
 	h := w.open(w.config("a"))
-	h.SetLeaderCheck(func() error { return errors.New("its key cannot be opened") })
+	h.Election.SetLeaderCheck(func() error { return errors.New("its key cannot be opened") })
 	for range 3 {
-		if !h.TakeLease(t.Context()) {
+		if !h.Election.TakeLease(t.Context()) {
 			t.Fatal("it does not drive")
 		}
 	}
@@ -264,7 +264,7 @@ func TestReplicaThatCannotChangeTheDocumentHoldsNoLease(t *testing.T) {
 				config.Store = st
 				a := w.open(config)
 				b := w.open(w.config("b"))
-				if c.leads && !a.TakeLease(t.Context()) {
+				if c.leads && !a.Election.TakeLease(t.Context()) {
 					t.Fatal("it does not lead")
 				}
 				st.set(func() { c.fault(st) })
@@ -274,15 +274,15 @@ func TestReplicaThatCannotChangeTheDocumentHoldsNoLease(t *testing.T) {
 				defer cancel()
 				wg.Go(func() { a.Run(ctx) })
 				time.Sleep(leaseDuration + 2*leaseEvery)
-				if !b.TakeLease(ctx) {
+				if !b.Election.TakeLease(ctx) {
 					t.Fatal("the faulty replica keeps the lease")
 				}
-				b.giveUp(ctx)
+				b.Election.giveUp(ctx)
 				time.Sleep(5 * time.Minute)
-				if !b.TakeLease(ctx) {
+				if !b.Election.TakeLease(ctx) {
 					t.Fatal("the faulty replica has taken the lease again")
 				}
-				b.giveUp(ctx)
+				b.Election.giveUp(ctx)
 				st.set(func() {
 					st.load = nil
 					st.replace = nil

@@ -116,7 +116,7 @@ func TestD9AStaleReplicaDoesNotLead(t *testing.T) {
 	w.store = st
 	a := w.open(w.config("a"))
 	b := w.open(w.config("b"))
-	if !a.TakeLease(t.Context()) {
+	if !a.Election.TakeLease(t.Context()) {
 		t.Fatal("nobody drives")
 	}
 	_, old := w.stored()
@@ -125,11 +125,11 @@ func TestD9AStaleReplicaDoesNotLead(t *testing.T) {
 	}
 	st.to(old, a.Document().Version-1)
 	a.Refresh(t.Context())
-	if a.TakeLease(t.Context()) || a.IsLeader() {
+	if a.Election.TakeLease(t.Context()) || a.IsLeader() {
 		t.Error("it drives on")
 	}
 	st.to(nil, 0)
-	if !b.TakeLease(t.Context()) {
+	if !b.Election.TakeLease(t.Context()) {
 		t.Error("nobody drives")
 	}
 }
@@ -357,19 +357,19 @@ func TestD9AgentsKnowBetter(t *testing.T) {
 		if err := a.Change(t.Context(), count); err != nil {
 			t.Fatal(err)
 		}
-		version, _, mac := a.HighWaterMark()
+		version, _, mac := a.AgentMarks.Current()
 		for name, bad := range map[string]struct {
 			version uint64
 			mac     []byte
 		}{"another version": {version + 1, mac}, "no code": {version, nil}, "cut off": {version, mac[:31]}} {
-			if err := b.CheckHighWaterMark(bad.version, 0, bad.mac); err == nil {
+			if err := b.AgentMarks.Check(bad.version, 0, bad.mac); err == nil {
 				t.Errorf("%s was taken", name)
 			}
 		}
 		if synctest.Wait(); b.Document().Version == version {
 			t.Fatal("a bad mark has an effect")
 		}
-		if err := b.CheckHighWaterMark(version, 0, mac); err != nil {
+		if err := b.AgentMarks.Check(version, 0, mac); err != nil {
 			t.Fatal(err)
 		}
 		if synctest.Wait(); b.Document().Version != version || b.Err() != nil {
@@ -378,10 +378,10 @@ func TestD9AgentsKnowBetter(t *testing.T) {
 		// Simulate a rollback: an agent has seen a version that the store does not have.
 		_, old := w.stored()
 		ahead := must(must(document.Decode(old, version, w.sealer)).Next(old))
-		agent := &Replica{config: a.config}
+		agent := newReplica(a.config)
 		agent.snapshot.Store(ahead)
-		version, _, mac = agent.HighWaterMark()
-		if err := b.CheckHighWaterMark(version, 0, mac); err != nil {
+		version, _, mac = agent.AgentMarks.Current()
+		if err := b.AgentMarks.Check(version, 0, mac); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(behindFor - time.Second)
@@ -402,7 +402,7 @@ func TestD9AgentsKnowBetter(t *testing.T) {
 		if err := b.Err(); err != nil {
 			t.Errorf("once the store has that version: %v", err)
 		}
-		if err := b.CheckHighWaterMark(a.HighWaterMark()); err != nil || b.Err() != nil {
+		if err := b.AgentMarks.Check(a.AgentMarks.Current()); err != nil || b.Err() != nil {
 			t.Errorf("%v, %v", err, b.Err())
 		}
 	})
@@ -414,7 +414,7 @@ func TestD9NoCodePassesForAnother(t *testing.T) {
 	w := newSharedStore(t)
 	a := w.open(w.config("a"))
 	doc, data := w.stored()
-	version, _, carried := a.HighWaterMark()
+	version, _, carried := a.AgentMarks.Current()
 	var envelope struct {
 		MAC []byte `json:"mac"`
 	}
@@ -427,7 +427,7 @@ func TestD9NoCodePassesForAnother(t *testing.T) {
 		t.Fatal(file.Version, version, err)
 	}
 	for name, mac := range map[string][]byte{"the document's": envelope.MAC, "the file's": file.MAC} {
-		if a.CheckHighWaterMark(version, 0, mac) == nil {
+		if a.AgentMarks.Check(version, 0, mac) == nil {
 			t.Errorf("an agent's mark with %s code is taken", name)
 		}
 	}
@@ -440,9 +440,9 @@ func TestD9NoCodePassesForAnother(t *testing.T) {
 			t.Errorf("a mark in a file with %s code is taken", name)
 		}
 	}
-	other := &Replica{config: w.config("b")} // Open would refuse it
+	other := newReplica(w.config("b")) // Open would refuse it
 	other.config.Domain = must(trust.ParseDomain("other.example"))
-	if other.CheckHighWaterMark(version, 0, carried) == nil {
+	if other.AgentMarks.Check(version, 0, carried) == nil {
 		t.Error("an agent's mark of another trust domain is taken")
 	}
 }
@@ -464,7 +464,7 @@ func TestD4TaintStopsWhoLacksTheDocument(t *testing.T) {
 		a := w.open(w.config("a"))
 		w.store = st
 		b := w.open(w.config("b"))
-		version, tainted, before := a.HighWaterMark()
+		version, tainted, before := a.AgentMarks.Current()
 		early := version
 		if tainted != 0 || !bytes.Equal(before, a.config.Sealer.MAC(fmt.Appendf(nil, "chancery document mark v1\n%s\n%d\n", td, version))) {
 			t.Errorf("a mark without a taint is not what servers before this one read: %d", tainted)
@@ -478,7 +478,7 @@ func TestD4TaintStopsWhoLacksTheDocument(t *testing.T) {
 		if err := a.Change(t.Context(), count); err != nil {
 			t.Fatal(err)
 		}
-		version, tainted, mac := a.HighWaterMark()
+		version, tainted, mac := a.AgentMarks.Current()
 		if tainted != version-1 || tainted != a.Document().TaintedAt(td) {
 			t.Fatalf("tainted %d, version %d", tainted, version)
 		}
@@ -489,14 +489,14 @@ func TestD4TaintStopsWhoLacksTheDocument(t *testing.T) {
 			"the taint is taken away": {version, 0, mac}, "another taint": {version, tainted + 1, mac}, "another version": {version + 1, tainted, mac},
 			"one is added": {oldVersion + 1, oldVersion + 1, before}, "no code": {version, tainted, nil},
 		} {
-			if err := b.CheckHighWaterMark(bad.version, bad.tainted, bad.mac); err == nil || b.MaySign() != nil {
+			if err := b.AgentMarks.Check(bad.version, bad.tainted, bad.mac); err == nil || b.MaySign() != nil {
 				t.Errorf("%s: taken", name)
 			}
 		}
-		if err := a.CheckHighWaterMark(version, tainted, mac); err != nil || a.MaySign() != nil {
+		if err := a.AgentMarks.Check(version, tainted, mac); err != nil || a.MaySign() != nil {
 			t.Errorf("who has the document: %v, %v", err, a.MaySign())
 		}
-		if err := b.CheckHighWaterMark(version, tainted, mac); err != nil {
+		if err := b.AgentMarks.Check(version, tainted, mac); err != nil {
 			t.Fatal(err)
 		}
 		want := fmt.Sprintf("an agent reports a taint in version %d of the authority document, and this server has version %d", tainted, oldVersion)
@@ -505,11 +505,11 @@ func TestD4TaintStopsWhoLacksTheDocument(t *testing.T) {
 				t.Errorf("got %v", err)
 			}
 		}
-		if b.TakeLease(t.Context()) {
+		if b.Election.TakeLease(t.Context()) {
 			t.Error("it drives changes")
 		}
 		// Neither an older mark nor the passage of time lifts the block.
-		if err := b.CheckHighWaterMark(early, 0, before); err != nil {
+		if err := b.AgentMarks.Check(early, 0, before); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Hour)
@@ -520,16 +520,16 @@ func TestD4TaintStopsWhoLacksTheDocument(t *testing.T) {
 		if b.Refresh(t.Context()); b.MaySign() != nil || b.Err() != nil || b.Document().Version != version {
 			t.Errorf("once it has the document: %v, %v", b.MaySign(), b.Err())
 		}
-		if _, same, again := b.HighWaterMark(); same != tainted || !bytes.Equal(again, mac) {
+		if _, same, again := b.AgentMarks.Current(); same != tainted || !bytes.Equal(again, mac) {
 			t.Error("two servers with one document do not say the same of it")
 		}
 		// A new taint takes effect even if a higher version without a taint was reported first.
 		if err := a.Change(t.Context(), taint); err != nil {
 			t.Fatal(err)
 		}
-		version, tainted, mac = a.HighWaterMark()
+		version, tainted, mac = a.AgentMarks.Current()
 		far := version + 10
-		if err := errors.Join(b.CheckHighWaterMark(far, 0, b.config.Sealer.MAC(b.markText(far, 0))), b.CheckHighWaterMark(version, tainted, mac)); err != nil {
+		if err := errors.Join(b.AgentMarks.Check(far, 0, b.config.Sealer.MAC(b.AgentMarks.text(far, 0))), b.AgentMarks.Check(version, tainted, mac)); err != nil {
 			t.Fatal(err)
 		}
 		if !errors.Is(b.MaySign(), ErrTainted) {

@@ -14,7 +14,7 @@ import (
 // identity in one trust domain revokes its certificates in both. Peers reject only those, also after the migration.
 func TestD22BothDomainsOfAMigrationAreRevoked(t *testing.T) {
 	w := start(t, true)
-	if !w.authority.TakeLease(t.Context()) {
+	if !w.authority.Election.TakeLease(t.Context()) {
 		t.Fatal("it does not drive")
 	}
 	to := must(trust.ParseDomain("new.example"))

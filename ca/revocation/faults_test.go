@@ -236,7 +236,7 @@ func TestD22OneKeyUnderTwoNames(t *testing.T) {
 		writePEM(t, filepath.Join(dir, "cacerts", name), trust.EncodeCertificates(must(x509.ParseCertificate(der))))
 	}
 	w = w.restart(with)
-	if w.authority.TakeLease(t.Context()) {
+	if w.authority.Election.TakeLease(t.Context()) {
 		w.authority.Reconcile(t.Context())
 	}
 	for range 3 {

@@ -538,7 +538,7 @@ func TestD22PluggedInIssuerIsChanged(t *testing.T) {
 	w.revoke(document.Predicate{Serial: serial(gone)})
 	replug(t, dir, x509.KeyUsageCertSign|x509.KeyUsageCRLSign)
 	w = w.restart(with)
-	if w.authority.TakeLease(t.Context()) {
+	if w.authority.Election.TakeLease(t.Context()) {
 		w.authority.Reconcile(t.Context())
 	}
 	if must(w.authority.Signing.Issuer()).SKI() == first.SKI() {

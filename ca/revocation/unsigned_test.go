@@ -20,7 +20,7 @@ func TestCertificateOfALostIssuerIsOnNoCRL(t *testing.T) {
 	w.refresh()
 	replug(t, dir, x509.KeyUsageCertSign|x509.KeyUsageCRLSign)
 	w = w.restart(with)
-	if w.authority.TakeLease(t.Context()) {
+	if w.authority.Election.TakeLease(t.Context()) {
 		w.authority.Reconcile(t.Context())
 	}
 	plan := func() string {

@@ -303,7 +303,7 @@ func TestLeaderKeepsTheDocumentSmall(t *testing.T) {
 		c := newCluster(t, want)
 		a := c.open("a")
 		b := c.open("b")
-		if !a.replica.TakeLease(t.Context()) {
+		if !a.replica.Election.TakeLease(t.Context()) {
 			t.Fatal("no lease")
 		}
 		ctx, cancel := context.WithCancel(t.Context())

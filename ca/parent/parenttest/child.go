@@ -165,14 +165,14 @@ func (w *ChildCA) Open(t testing.TB) {
 func (w *ChildCA) lead(t testing.TB, k *authority.Manager) {
 	t.Helper()
 	w.Authority = k
-	if !k.TakeLease(t.Context()) {
+	if !k.Election.TakeLease(t.Context()) {
 		t.Fatal("the server does not drive")
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	var wg sync.WaitGroup
 	wg.Go(func() { // a renewal may take longer than a lease
 		for ctx.Err() == nil {
-			k.TakeLease(ctx)
+			k.Election.TakeLease(ctx)
 			select {
 			case <-ctx.Done():
 			case <-time.After(5 * time.Second):

@@ -45,7 +45,7 @@ func (c *Settings) invalidFiles(methods map[string]error, jwksRoots error) (all 
 
 // fileProblems reports the invalid files of a running server.
 func (s *Server) fileProblems() (all []health.Finding) {
-	invalid := s.settings.invalidFiles(s.machines.BrokenMethods(), s.policies.Health.RootsError())
+	invalid := s.settings.invalidFiles(s.machines.Methods.Broken(), s.policies.Health.RootsError())
 	if err := s.authority.SavedKeys.Err(); err != nil {
 		invalid = append(invalid,
 			InvalidFile{s.settings.SavedKeys(), "cannot be updated, so a restart may need valid issuer files", err})

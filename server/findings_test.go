@@ -76,7 +76,7 @@ func TestALostParentShowsInTheMetricsOfBothSides(t *testing.T) {
 		west.Uplink.Set(world.Working)
 		time.Sleep(time.Minute)
 		healthy()
-		must(parent.servers[0].downstream.Forget(t.Context(), "test", "west"))
+		must(parent.servers[0].downstream.Commands.Forget(t.Context(), "test", "west"))
 		parent.exports(0, contact, "")
 		parent.exports(0, expiry, "")
 	})

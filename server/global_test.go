@@ -207,7 +207,7 @@ func TestAForgottenClusterLosesItsGlobalServices(t *testing.T) {
 	t.Parallel()
 	inWorld(t, func(t *testing.T, w *world.World) {
 		parent, east, west := startGlobalFleet(w, 1)
-		must(parent.servers[0].downstream.Forget(t.Context(), "test", "west"))
+		must(parent.servers[0].downstream.Commands.Forget(t.Context(), "test", "west"))
 		w.Within(10*time.Second, east.hasRemote("10.100.0.1"), parent.hasRemote("10.101.0.1"))
 
 		// West still has a valid issuer and the others' pins, but they refuse it.
@@ -286,7 +286,7 @@ func TestAForgottenClustersOpenStreamEnds(t *testing.T) {
 		must(stream.Recv())
 
 		forgotten := time.Now()
-		must(parent.servers[0].downstream.Forget(t.Context(), "test", "west"))
+		must(parent.servers[0].downstream.Commands.Forget(t.Context(), "test", "west"))
 		var err error
 		for err == nil && time.Since(forgotten) < time.Minute {
 			_, err = stream.Recv()

@@ -52,7 +52,7 @@ func (s *Server) AddHealth(state *health.State) {
 func (s *Server) checks() []health.Check {
 	return []health.Check{
 		s.signer.Problems, s.publisher.Problems, s.policies.Health.Problems, s.naming.Problems, s.mesh.Status.Problems,
-		s.clusterProblems, s.downstream.Problems, s.follower.Problems, s.podIDProblems,
+		s.clusterProblems, s.downstream.Monitor.Problems, s.follower.Problems, s.podIDProblems,
 		s.replicas.Problems, s.lag.problems, s.clockProblems, s.distributor.Monitor.Problems, s.programProblems,
 		s.machineProblems,
 		s.rotations.Problems, s.checker.Problems, s.checker.SVIDTypeProblems,

@@ -78,7 +78,7 @@ func (s *testCA) lacksFinding(id string) func() error {
 
 func (s *testCA) inheritFederation(on bool) {
 	s.T.Helper()
-	_, err := s.servers[0].downstream.SetDefaults(s.T.Context(), "test",
+	_, err := s.servers[0].downstream.Commands.SetDefaults(s.T.Context(), "test",
 		&adminv1.SetFleetDefaultsRequest{InheritFederation: &on})
 	s.Check(err)
 }
@@ -159,7 +159,7 @@ func TestACompromiseRotationNamesThePeersOfClusters(t *testing.T) {
 		west.importPeer("one.example", 1)
 		named := notes("bundle: both.example (of east, west), one.example (of west).")
 		parent.Within(5*time.Second, named, notes("need an import: all.example."))
-		must(parent.servers[0].downstream.Forget(t.Context(), "test", "west"))
+		must(parent.servers[0].downstream.Commands.Forget(t.Context(), "test", "west"))
 		parent.Check(named())
 		if notes("are unknown")() == nil {
 			t.Error("the peers of a cluster that has reported are called unknown")

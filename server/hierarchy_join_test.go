@@ -29,7 +29,7 @@ import (
 const joinTokenTTL = 2 * time.Minute
 
 func (s *testCA) tryAdd(name string, replace bool) (*adminv1.AddDownstreamResponse, error) {
-	return s.servers[0].downstream.Add(s.T.Context(), "test", &adminv1.AddDownstreamRequest{
+	return s.servers[0].downstream.Commands.Add(s.T.Context(), "test", &adminv1.AddDownstreamRequest{
 		Name: name, Replace: replace, TokenLifetime: durationpb.New(joinTokenTTL), IssuerLifetime: durationpb.New(day),
 	})
 }
@@ -156,9 +156,9 @@ func TestAJoinTokenAdmitsOneCA(t *testing.T) {
 		checkRefusal(t, err, "clock")
 
 		other.putJoinToken(parent.add("west", false).GetJoinToken())
-		must(service.Forget(t.Context(), "test", "west"))
+		must(service.Commands.Forget(t.Context(), "test", "west"))
 		checkRefusal(t, call(other, "west", pin), "forgotten")
-		must(service.Allow(t.Context(), "test", "west"))
+		must(service.Commands.Allow(t.Context(), "test", "west"))
 		checkRefusal(t, call(other, "west", pin), "was not added")
 
 		other.putJoinToken("eyJhbGciOi.secret")
@@ -178,9 +178,9 @@ func TestAJoinedClusterIsForgottenAllowedAndReplaced(t *testing.T) {
 		east := parent.install("east", 1, added)
 		east.run()
 		east.Within(time.Minute, east.isCurrent)
-		must(service.Forget(t.Context(), "test", "east"))
+		must(service.Commands.Forget(t.Context(), "test", "east"))
 		east.Within(2*time.Minute, east.reports("parent.unfollowed", "forgotten"))
-		must(service.Allow(t.Context(), "test", "east"))
+		must(service.Commands.Allow(t.Context(), "test", "east"))
 		east.Within(time.Minute, east.isCurrent)
 
 		reinstalled := parent.install("east-2nd", 1, added)

@@ -225,7 +225,7 @@ func TestAnAdminRemovesTheJWTKeysOfACluster(t *testing.T) {
 		admin := parent.servers[0].downstream
 		key := east.signingKey()
 		share := func(share bool) {
-			must(admin.Set(t.Context(), "test", &adminv1.SetDownstreamRequest{Name: "east", ShareJwtKeys: &share}))
+			must(admin.Commands.Set(t.Context(), "test", &adminv1.SetDownstreamRequest{Name: "east", ShareJwtKeys: &share}))
 		}
 		share(false)
 		w.Within(5*time.Second, lackKey(key, parent, west))
@@ -237,9 +237,9 @@ func TestAnAdminRemovesTheJWTKeysOfACluster(t *testing.T) {
 		share(true)
 		w.Within(10*time.Second, allAcceptTokens(parent, east, west))
 
-		must(admin.Forget(t.Context(), "test", "east"))
+		must(admin.Commands.Forget(t.Context(), "test", "east"))
 		w.Within(5*time.Second, lackKey(key, parent, west))
-		must(admin.Allow(t.Context(), "test", "east"))
+		must(admin.Commands.Allow(t.Context(), "test", "east"))
 		w.Within(2*time.Minute, allAcceptTokens(parent, east, west))
 
 		parent.add("east", true)

@@ -60,7 +60,7 @@ func TestAClusterIsAddedInEachPhaseOfAMigration(t *testing.T) {
 
 func (s *testCA) setLifetime(cluster string, d time.Duration) {
 	s.T.Helper()
-	_, err := s.servers[0].downstream.Set(s.T.Context(), "test",
+	_, err := s.servers[0].downstream.Commands.Set(s.T.Context(), "test",
 		&adminv1.SetDownstreamRequest{Name: cluster, IssuerLifetime: durationpb.New(d)})
 	s.Check(err)
 }
@@ -101,7 +101,7 @@ func TestTheParentChangesAClustersIssuerLifetime(t *testing.T) {
 		parent.rotate(urgently)
 		parent.Within(2*hierarchyTTL, settled(parent, east), east.issuerLasts(3*time.Minute))
 
-		again := must(parent.servers[0].downstream.Add(t.Context(), "test", &adminv1.AddDownstreamRequest{
+		again := must(parent.servers[0].downstream.Commands.Add(t.Context(), "test", &adminv1.AddDownstreamRequest{
 			Name: "east", Replace: true, KeepIssuerLifetime: true, TokenLifetime: durationpb.New(day),
 			IssuerLifetime: durationpb.New(day),
 		}))
@@ -118,7 +118,7 @@ func TestANewJoinTokenKeepsTheLifetimeOfTheFirst(t *testing.T) {
 			asked, want time.Duration
 			isDefault   bool
 		}{{day, day, true}, {time.Hour, time.Hour, false}, {day, time.Hour, true}} {
-			added := must(parent.servers[0].downstream.Add(t.Context(), "test", &adminv1.AddDownstreamRequest{
+			added := must(parent.servers[0].downstream.Commands.Add(t.Context(), "test", &adminv1.AddDownstreamRequest{
 				Name: "east", Replace: true, KeepIssuerLifetime: c.isDefault, TokenLifetime: durationpb.New(day),
 				IssuerLifetime: durationpb.New(c.asked),
 			}))
@@ -140,7 +140,7 @@ func TestAForgottenClustersRecordGoesButItsKeyStaysRefused(t *testing.T) {
 		east.run()
 		east.Within(time.Minute, east.isCurrent)
 		key := parent.state().Downstream[0].Join.Pin
-		must(parent.servers[0].downstream.Forget(t.Context(), "test", "east"))
+		must(parent.servers[0].downstream.Commands.Forget(t.Context(), "test", "east"))
 		east.stopPods()
 		east.stopReplicas()
 		gone := func() error {

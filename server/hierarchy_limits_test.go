@@ -96,9 +96,9 @@ func TestADownstreamClustersTokensReachNoOtherRole(t *testing.T) {
 		parent.Check(administer("west"))
 
 		t.Log("a forgotten cluster does not return under another account")
-		must(server.downstream.Forget(t.Context(), "test", "west"))
+		must(server.downstream.Commands.Forget(t.Context(), "test", "west"))
 		checkRefusal(t, parent.requestIssuer("west", "other"), "forgotten cluster west")
-		must(server.downstream.Allow(t.Context(), "test", "west"))
+		must(server.downstream.Commands.Allow(t.Context(), "test", "west"))
 
 		t.Log("with downstreamAccount, a cluster gets only that account's issuers")
 		renewing := parent.callAs("west", "foo", "web")

@@ -11,7 +11,7 @@ import (
 
 func TestARevocationIsIncompleteWhileAForgottenClustersIssuerIsValid(t *testing.T) {
 	inHierarchy(t, false, func(t *testing.T, parent, east, west *testCA) {
-		must(parent.servers[0].downstream.Forget(t.Context(), "test", "west"))
+		must(parent.servers[0].downstream.Commands.Forget(t.Context(), "test", "west"))
 		reported := parent.reports("downstream.forgotten", "west")
 		if reported() == nil {
 			t.Error("the cluster is reported before anything is revoked")

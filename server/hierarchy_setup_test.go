@@ -145,7 +145,7 @@ func (s *testCA) command(c controller.Change) {
 
 // isCurrent holds if the parent knows that this server has applied everything.
 func (s *testCA) isCurrent() error {
-	all := s.parent.servers[0].downstream.List()
+	all := s.parent.servers[0].downstream.Clusters.List()
 	for _, c := range all {
 		if c.GetName() == s.cluster() && c.GetCurrent() && c.GetSigningRoot() != "" {
 			return nil

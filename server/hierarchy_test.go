@@ -391,13 +391,13 @@ func TestAForgottenClusterHoldsNothing(t *testing.T) {
 		must(west.issueTo("batch"))
 		parent.rotate(urgently)
 		parent.Within(30*time.Second, parent.waitsFor("cluster west"))
-		if _, err := service.Forget(t.Context(), "test", "south"); err == nil {
+		if _, err := service.Commands.Forget(t.Context(), "test", "south"); err == nil {
 			t.Error("an unknown cluster was forgotten")
 		}
-		must(service.Forget(t.Context(), "test", "west"))
+		must(service.Commands.Forget(t.Context(), "test", "west"))
 		parent.Within(time.Minute, distrust(old, parent, east), settled(parent, east))
 		west.Within(2*time.Minute, west.reports("parent.unfollowed", "downstream allow west"), west.podsWork)
-		must(service.Allow(t.Context(), "test", "west"))
+		must(service.Commands.Allow(t.Context(), "test", "west"))
 		parent.Within(2*hierarchyTTL, settled(parent, east, west), west.isCurrent)
 	})
 }
@@ -570,7 +570,7 @@ func TestTheStreamOfADownstreamServerEndsWithItsAccess(t *testing.T) {
 		connected := func(want ...string) func() error {
 			return func() error {
 				var got []string
-				for _, c := range service.List() {
+				for _, c := range service.Clusters.List() {
 					if c.GetConnected() {
 						got = append(got, c.GetName())
 					}

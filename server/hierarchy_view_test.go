@@ -53,8 +53,8 @@ func TestARevocationInAClusterIsIncompleteUntilTheParentHasIt(t *testing.T) {
 		service := parent.servers[0].downstream
 		for i, c := range []struct{ cut, mend func() }{
 			{func() { west.Uplink.Set(world.Hanging) }, func() { west.Uplink.Set(world.Working) }},
-			{func() { must(service.Forget(t.Context(), "test", "west")) },
-				func() { must(service.Allow(t.Context(), "test", "west")) }},
+			{func() { must(service.Commands.Forget(t.Context(), "test", "west")) },
+				func() { must(service.Commands.Allow(t.Context(), "test", "west")) }},
 		} {
 			revoke := func(account string) string {
 				account += fmt.Sprint(i)
@@ -87,7 +87,7 @@ func TestTheJoinTokenFileMattersOnlyUntilTheClusterHasJoined(t *testing.T) {
 		east.Within(time.Minute, east.refused("is empty"), east.connectedToParent(false))
 
 		defer parent.Always(func() error {
-			for _, c := range parent.servers[0].downstream.List() {
+			for _, c := range parent.servers[0].downstream.Clusters.List() {
 				if c.GetIssuerExpiry() != nil && slices.ContainsFunc(c.GetFindings(),
 					func(f *adminv1.DownstreamFinding) bool { return f.GetId() == "issuer.missing" }) {
 					return fmt.Errorf("the report contradicts itself: %v", c)

@@ -29,7 +29,7 @@ func (s *core) openMachines(d *distribute.Distributor, listen func() net.Addr) (
 
 // machineProblems reports the machines that this replica refuses because a restore has lost them.
 func (s *Server) machineProblems() []health.Finding {
-	why := s.machines.Unknown()
+	why := s.machines.Dropped.Describe()
 	if why == "" {
 		return nil
 	}

@@ -10,7 +10,7 @@ import (
 // of its clusters.
 func (s *Server) otherCANotes(compromised bool) []string {
 	return slices.Concat(s.distributor.Siblings().RotationNotes(), s.federation.RotationNotes(compromised),
-		s.downstream.RotationNotes(compromised))
+		s.downstream.Monitor.RotationNotes(compromised))
 }
 
 // hasExternalRoot reports whether the active root belongs to another CA.

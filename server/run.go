@@ -26,7 +26,7 @@ func (s *Server) components() []component {
 		// Rotation.
 		s.rotation.Run, s.bundleKeys.Run, s.jwt.Run,
 		// Roots and CRLs, for agents and for other CAs.
-		s.distributor.Run, s.publisher.Run, s.federation.Run, s.following.Run, s.downstream.Run, s.follower.Run,
+		s.distributor.Run, s.publisher.Run, s.federation.Run, s.following.Run, s.downstream.Recorder.Run, s.follower.Run,
 		// Issuance.
 		s.machines.Run, s.names.Run, s.podIDs.Run, s.signer.Run, s.sampler.Run,
 		// The mesh.

@@ -223,7 +223,7 @@ func (s *Server) assembleIssuance(byName map[string]csr.ClusterConfig) error {
 		return c.configError(err)
 	}
 	more = append(more, s.ztunnelServices(service)...)
-	more = append(more, service.EnrollmentService(s.machines.Enroll), service.JWTService(s.jwt), d.SiblingService())
+	more = append(more, service.EnrollmentService(s.machines.Enroller.Enroll), service.JWTService(s.jwt), d.SiblingService())
 	s.proxies, err = s.openLinkerd(service, s.policies)
 	if err != nil {
 		return c.configError(err)

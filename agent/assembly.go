@@ -160,7 +160,7 @@ func (a *assembly) unlessRevoked(ctx context.Context, peer socket.Peer, source s
 // ready returns why the agent cannot serve its workloads, or nil.
 func (a *assembly) ready() error { return cmp.Or(a.mode.ready(), a.extensions.ready()) }
 
-func (a *assembly) streams() []sds.StreamStatus { return a.server.Streams() }
+func (a *assembly) streams() []sds.StreamStatus { return a.server.Streams.Status() }
 
 func (a *assembly) notEnforcing() []string {
 	streams := a.streams()

@@ -16,5 +16,5 @@ const MaxNodePods = 1000
 func declareLimits(reg prometheus.Registerer, table *consumers.Table, named *client.NamingTable, server *sds.Server) {
 	limits.DeclareCapacity(reg, "agent_consumers", table.Usage)
 	limits.DeclareCapacity(reg, "agent_services", named.Usage)
-	limits.DeclareCapacity(reg, "agent_watched_files", server.FileUsage)
+	limits.DeclareCapacity(reg, "agent_watched_files", server.Files.Usage)
 }

@@ -67,7 +67,7 @@ const maxNamedWriters = 5
 
 // writersThatNeedID returns the notices about the writers that would write no files after a reboot.
 func (a *assembly) writersThatNeedID() []string {
-	all := a.server.WritersThatNeedID()
+	all := a.server.Writers.NeedID()
 	return collect.Map(all[:min(len(all), maxNamedWriters)], func(directory string) string {
 		return syncwire.NoticeFallback + syncwire.NoticeUnpinned + directory
 	})

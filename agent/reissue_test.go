@@ -26,6 +26,7 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
+	"github.com/chancery-project/chancery/ca/catest"
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/csr/admission"
 	"github.com/chancery-project/chancery/csr/csrtest"
@@ -41,23 +42,20 @@ import (
 type renewing struct {
 	t        *testing.T
 	domain   trust.Domain
-	made     [2]*ca.Created // two authorities
-	bundle   *trust.Bundle  // both
+	made     [2]*catest.Signer // two authorities
+	bundle   *trust.Bundle     // both
 	issuer   atomic.Pointer[ca.Issuer]
 	hub      *hub.Hub
 	listener counted
-	logPath  string
-	log      *audit.Log
 	keepers  []*IdentityManager
 }
 
 func newRenewing(t *testing.T, n int, limits admission.Config) *renewing {
-	u := &renewing{t: t, domain: must(trust.ParseDomain("cluster.local")), hub: hub.New(hub.Config{}), logPath: filepath.Join(t.TempDir(), "audit.jsonl")}
-	u.log = must(audit.Open(u.logPath))
-	t.Cleanup(func() { u.log.Close() })
+	u := &renewing{t: t, domain: must(trust.ParseDomain("cluster.local")), hub: hub.New(hub.Config{})}
 	for i := range u.made {
-		u.made[i] = must(ca.Create(t.Context(), ca.CreateConfig{Domain: u.domain, LogID: ca.MinLogID + 1, Log: u.log}))
+		u.made[i] = catest.NewSigner(t, u.domain)
 	}
+	u.made[1].Log = u.made[0].Log // one log has all issuances
 	u.bundle = must(trust.NewBundle(u.domain, 1, []*x509.Certificate{u.made[0].Root, u.made[1].Root}))
 	u.sign(0)
 	key := pkitest.NewKey()
@@ -65,14 +63,14 @@ func newRenewing(t *testing.T, n int, limits admission.Config) *renewing {
 	if err := os.WriteFile(jwks, must(json.Marshal(jose.JSONWebKeySet{Keys: []jose.JSONWebKey{{KeyID: "k", Key: key.Public(), Use: "sig"}}})), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	own := (&fleet{t: t, domain: u.domain, issuer: u.issuer.Load()}).identity(trust.SystemID(u.domain, "server"), 0)
+	own := catest.Identity(t, u.issuer.Load(), ca.ServerProfile(), ca.Request{ID: trust.SystemID(u.domain, "server")})
 	server := csr.NewServer(must(csr.NewService(csr.Config{
 		Authority:   &csrtest.Authority{Domain: u.domain, Issuer: func() (*ca.Issuer, error) { return u.issuer.Load(), nil }},
 		Distributor: new(csrtest.Distributor), Profile: must(ca.NewProfile("workload", ca.ProfileConfig{})),
 		Clusters: map[string]csr.ClusterConfig{"Kubernetes": {Cluster: must(podauth.New(podauth.Config{
 			Name: "Kubernetes", Issuer: "https://k8s.test", Audiences: []string{"chancery"}, JWKSFile: jwks,
 		}))}},
-		Log: u.log, Sampler: &ca.Sampler{}, Logger: slog.New(slog.DiscardHandler), Metrics: csr.NewMetrics(prometheus.NewRegistry()), Agents: u.hub,
+		Log: u.made[0].Log, Sampler: &ca.Sampler{}, Logger: slog.New(slog.DiscardHandler), Metrics: csr.NewMetrics(prometheus.NewRegistry()), Agents: u.hub,
 		Admission: limits,
 	})), func() *trust.Identity { return own })
 	network := bufconn.Listen(32 << 10)
@@ -102,11 +100,7 @@ func newRenewing(t *testing.T, n int, limits admission.Config) *renewing {
 }
 
 // sign makes the given authority the signer.
-func (u *renewing) sign(by int) {
-	u.issuer.Store(must(ca.NewIssuer(ca.IssuerConfig{
-		Domain: u.domain, Key: u.made[by].IssuerKey, Chain: []*x509.Certificate{u.made[by].Issuer}, LogID: ca.MinLogID + 1, Log: u.log, Bundle: u.bundle,
-	})))
-}
+func (u *renewing) sign(by int) { u.issuer.Store(u.made[by].NewIssuer(1, u.bundle.Roots()...)) }
 
 // publish sends an update, and waits until all agents have it.
 func (u *renewing) publish(r *chanceryv1.Reissue) {
@@ -144,7 +138,7 @@ func (u *renewing) allBy(by int) bool {
 // issued counts the certificates of each agent, from the audit log.
 func (u *renewing) issued() map[string]int {
 	out := map[string]int{}
-	for line := range strings.Lines(string(must(os.ReadFile(u.logPath)))) {
+	for line := range strings.Lines(string(must(os.ReadFile(u.made[0].AuditFile)))) {
 		var r audit.Record
 		if err := json.Unmarshal([]byte(line), &r); err != nil {
 			u.t.Fatal(err)

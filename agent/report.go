@@ -43,7 +43,7 @@ func (a *assembly) report(podUID string) []byte {
 	a.extensions.describe(podUID, out)
 	out.Refusals = a.refusals.list(podUID)
 	all := a.table.Consumers(podUID)
-	streams := a.server.Streams()
+	streams := a.server.Streams.Status()
 	slices.SortFunc(all, func(a, b consumers.Consumer) int {
 		return cmp.Or(urgency(b)-urgency(a), strings.Compare(a.Name, b.Name))
 	})

@@ -6,7 +6,6 @@ import (
 	"crypto/x509"
 	"fmt"
 	"log/slog"
-	"path/filepath"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -14,7 +13,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca"
-	"github.com/chancery-project/chancery/ca/audit"
+	"github.com/chancery-project/chancery/ca/catest"
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/rotate"
 	"github.com/chancery-project/chancery/sync/client"
@@ -24,15 +23,9 @@ import (
 // A node agent keeps receiving the extensions' resources and the services' identities for its other pods.
 func TestRevokedPodLearnsNothingNew(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		log := must(audit.Open(filepath.Join(t.TempDir(), "audit.jsonl")))
-		defer log.Close()
-		domain := domainOf("td")
 		id := must(trust.ParseID("spiffe://td/ns/foo/sa/web"))
-		made := must(ca.Create(t.Context(), ca.CreateConfig{Domain: domain, LogID: ca.MinLogID + 1, Log: log}))
-		issuer := must(ca.NewIssuer(ca.IssuerConfig{
-			Domain: domain, Key: made.IssuerKey, Chain: []*x509.Certificate{made.Issuer}, LogID: ca.MinLogID + 1, Log: log,
-			Bundle: must(trust.NewBundle(domain, 1, []*x509.Certificate{made.Root})),
-		}))
+		signer := catest.NewSigner(t, id.Domain())
+		issuer := signer.NewIssuer(1)
 		var revoked atomic.Bool
 		k := &IdentityManager{logger: slog.New(slog.DiscardHandler)}
 		k.config.Client.Naming = client.OpenNaming(client.NamingConfig{})
@@ -41,9 +34,8 @@ func TestRevokedPodLearnsNothingNew(t *testing.T) {
 				if revoked.Load() {
 					return rotate.Issued{}, fmt.Errorf("server: %w", &client.Refused{Reason: csr.ReasonRevoked})
 				}
-				profile := must(ca.NewProfile("workload", ca.ProfileConfig{}))
-				cert := must(issuer.Issue(ctx, must(issuer.Prepare(profile, ca.Request{ID: id, PublicKey: key.Public()}))))
-				chain := []*x509.Certificate{must(x509.ParseCertificate(cert.DER)), made.Issuer}
+				leaf := catest.Issue(t, issuer, signer.Profile, ca.Request{ID: id, PublicKey: key.Public()})
+				chain := []*x509.Certificate{leaf, signer.Issuer}
 				return rotate.Issued{Chain: chain, Bundle: issuer.Bundle()}, nil
 			}})
 		ctx, cancel := context.WithCancel(t.Context())

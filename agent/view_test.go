@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -17,8 +16,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/ca"
-	"github.com/chancery-project/chancery/ca/audit"
+	"github.com/chancery-project/chancery/ca/catest"
 	"github.com/chancery-project/chancery/rotate"
 	"github.com/chancery-project/chancery/sds"
 	"github.com/chancery-project/chancery/sync/client"
@@ -29,19 +27,17 @@ import (
 func domainOf(name string) trust.Domain { return must(trust.ParseDomain(name)) }
 
 // rootOf creates a root certificate for a trust domain.
-func rootOf(t *testing.T, log *audit.Log, name string) *x509.Certificate {
-	return must(ca.Create(t.Context(), ca.CreateConfig{Domain: domainOf(name), LogID: ca.MinLogID + 1, Log: log})).Root
+func rootOf(t *testing.T, name string) *x509.Certificate {
+	return catest.NewSigner(t, domainOf(name)).Root
 }
 
 // TestD24AViewOfAllThatIsKnown checks that the SDS view has the local bundle with its migration bundles, the federated
 // bundles of other trust domains, and services' identities. Configured services are not requested from the server, and
 // each change wakes waiters.
 func TestD24AViewOfAllThatIsKnown(t *testing.T) {
-	log := must(audit.Open(filepath.Join(t.TempDir(), "audit.jsonl")))
-	defer log.Close()
-	own := rootOf(t, log, "own.test")
-	next := rootOf(t, log, "next.test")
-	other := rootOf(t, log, "other.test")
+	own := rootOf(t, "own.test")
+	next := rootOf(t, "next.test")
+	other := rootOf(t, "other.test")
 	_, key, err := ed25519.GenerateKey(nil)
 	must(key, err)
 	kept := client.OpenPinnedTrust(client.PinnedTrustConfig{Domain: domainOf("own.test")})
@@ -135,13 +131,11 @@ func TestD24AViewOfAllThatIsKnown(t *testing.T) {
 // TestWhatIsNamed checks that namesOf reports requested trust domains that are unknown, and resource names in a former
 // or migrating trust domain, with limits on their number and length.
 func TestWhatIsNamed(t *testing.T) {
-	log := must(audit.Open(filepath.Join(t.TempDir(), "audit.jsonl")))
-	defer log.Close()
 	bundle := func(name string, roots ...*x509.Certificate) *trust.Bundle {
 		return must(trust.NewBundle(domainOf(name), 1, roots))
 	}
-	old := rootOf(t, log, "old.test")
-	next := rootOf(t, log, "next.test")
+	old := rootOf(t, "old.test")
+	next := rootOf(t, "next.test")
 	names := []string{
 		"default", "ROOTCA", "spiffe://old.test", "spiffe://old.test/ns/a/sa/b", "spiffe://next.test", "spiffe://gone.test/x", "service:old.test/x",
 		"spiffe://nowhere.test", "spiffe://nowhere.test/id", "spiffe://foreign.test", "spiffe://", "spiffe://UPPER",

@@ -17,7 +17,7 @@ import (
 // deliveries compares what the workloads were delivered with the agent's SVIDs. The second result lists the workloads
 // that lack their SVID, for the agent's metrics and the servers' findings.
 func (a *assembly) deliveries() (*chanceryv1.WorkloadsState, []*chanceryv1.ReportedProgram) {
-	lacking := a.server.Undelivered()
+	lacking := a.server.Streams.Undelivered()
 	workloads, unobserved := a.table.Workloads()
 	managers := map[string][]*IdentityManager{}
 	for _, w := range a.mode.workloads() {
@@ -53,7 +53,7 @@ func (a *assembly) deliveries() (*chanceryv1.WorkloadsState, []*chanceryv1.Repor
 
 // mountedVolumes returns the volumes of the pods that have no SVID in use, or nil if they are unknown.
 func (a *assembly) mountedVolumes(workloads []*chanceryv1.ReportedWorkload) *chanceryv1.MountedVolumes {
-	all, known := a.server.Volumes()
+	all, known := a.server.Volumes.Mounted()
 	if !known {
 		return nil
 	}

@@ -5,17 +5,13 @@ import (
 	"crypto/rand"
 	"slices"
 	"sync"
-	"time"
 
 	"github.com/spiffe/go-spiffe/v2/proto/spiffe/workload"
-	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
-	"google.golang.org/grpc/status"
 
 	"github.com/chancery-project/chancery/api/delivery"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/sds/consumers"
-	"github.com/chancery-project/chancery/sds/socket"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -26,6 +22,7 @@ import (
 // acknowledgments is the state of a FetchX509SVID stream whose client acknowledges responses.
 type acknowledgments struct {
 	sub        *subscription
+	receipts   *receipts
 	sharedCRLs bool // its client is the CSI driver, which fetches one copy of the CRLs for all volumes
 
 	mu       sync.Mutex          // guards all below
@@ -50,14 +47,16 @@ func attachOrigins(ctx context.Context, r *workload.JWTSVIDResponse, v *View) er
 	return delivery.Attach(r, &delivery.DeliveryDetails{Origins: v.Origins})
 }
 
-// expectAcknowledgments returns nil unless the stream's client has opted in.
-func expectAcknowledgments(ctx context.Context, sub *subscription) *acknowledgments {
-	if sub.api != APIX509SVID || !wantsDetails(ctx) || sub.peer.For != "" { // the Broker API has no receipts
-		return nil
-	}
+// acknowledges reports whether a stream's client has opted in to acknowledging responses.
+func acknowledges(ctx context.Context, sub *subscription) bool {
+	return sub.api == APIX509SVID && wantsDetails(ctx) && sub.peer.For == "" // the Broker API has no receipts
+}
+
+// expectAcknowledgments returns the state of a stream whose client acknowledges responses.
+func expectAcknowledgments(ctx context.Context, sub *subscription, all *receipts) *acknowledgments {
 	recordDirectory(ctx, sub)
 	return &acknowledgments{
-		sub: sub, inUse: consumers.Observed{Contexts: map[string]uint64{sub.api: 0}},
+		sub: sub, receipts: all, inUse: consumers.Observed{Contexts: map[string]uint64{sub.api: 0}},
 		sharedCRLs: sub.peer.Volume && len(metadata.ValueFromIncomingContext(ctx, delivery.SharedCRLsHeader)) > 0,
 	}
 }
@@ -71,10 +70,10 @@ func recordDirectory(ctx context.Context, sub *subscription) {
 
 // attach adds the delivery details to a response: a new receipt, the CA's trust domains, and the CRLs of its roots. It
 // also adds the issuers' CRLs while they are withheld from other clients. With sharedCRLs, the response has only the
-// version of the CRLs. a may be nil.
+// version of the CRLs.
 func (a *acknowledgments) attach(response any, v *View) error {
 	r, ok := response.(*workload.X509SVIDResponse)
-	if a == nil || !ok {
+	if !ok {
 		return nil
 	}
 	d := &delivery.DeliveryDetails{Receipt: rand.Text(), Origins: v.Origins}
@@ -99,22 +98,19 @@ func (a *acknowledgments) attach(response any, v *View) error {
 		d.RootCrls = nil
 		r.Crl = nil
 	}
-	a.sub.server.receipts.Delete(a.receipt)
-	a.sub.server.receipts.Store(d.Receipt, a)
+	a.receipts.streams.Delete(a.receipt)
+	a.receipts.streams.Store(d.Receipt, a)
 	a.receipt = d.Receipt
 	a.latest = nil
 	a.accepted = false
 	return delivery.Attach(r, d)
 }
 
-// close invalidates the stream's receipt. a may be nil.
+// close invalidates the stream's receipt.
 func (a *acknowledgments) close() {
-	if a == nil {
-		return
-	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.sub.server.receipts.Delete(a.receipt)
+	a.receipts.streams.Delete(a.receipt)
 }
 
 // delivered records what the latest response proves. It is called again when a new bundle generation leaves the
@@ -135,7 +131,7 @@ func (a *acknowledgments) answer(ctx context.Context, r *delivery.AcknowledgeReq
 	}
 	failure := text.Clip(r.GetError(), maxNACKBytes)
 	if failure != "" && failure != a.rejected {
-		a.sub.server.logger(a.sub.peer).Info("a workload cannot use its SVID or roots; rotations wait for it",
+		a.sub.logger().Info("a workload cannot use its SVID or roots; rotations wait for it",
 			"uid", a.sub.peer.UID, "pid", a.sub.peer.PID, "reason", failure)
 	}
 	a.accepted = failure == ""
@@ -171,43 +167,4 @@ func (a *acknowledgments) report() {
 	if a.sub.consumer != nil {
 		a.sub.consumer.See(o)
 	}
-}
-
-// deliveryService receives acknowledgments.
-type deliveryService struct {
-	delivery.UnimplementedDeliveryServer
-	server *Server
-}
-
-var errReceipt = status.Error(codes.NotFound, "the receipt is not that of the caller's latest response")
-
-// streamOf returns the caller's stream with a receipt, or nil. The caller was attested when it opened that stream.
-func (s *deliveryService) streamOf(ctx context.Context, receipt string) *acknowledgments {
-	found, _ := s.server.receipts.Load(receipt)
-	a, known := found.(*acknowledgments)
-	if p, ok := socket.PeerOf(ctx); !known || !ok || consumers.ProcessOf(p) != consumers.ProcessOf(a.sub.peer) {
-		return nil
-	}
-	return a
-}
-
-// Acknowledge records a client's ACK or NACK of its latest response.
-func (s *deliveryService) Acknowledge(
-	ctx context.Context, r *delivery.AcknowledgeRequest,
-) (*delivery.AcknowledgeResponse, error) {
-	if a := s.streamOf(ctx, r.GetReceipt()); a == nil || !a.answer(ctx, r) {
-		return nil, errReceipt
-	}
-	return &delivery.AcknowledgeResponse{}, nil
-}
-
-// Reloading records that the caller has written its files and is reloading its program. It needs no receipt, because it
-// affects only the caller's own streams.
-func (s *deliveryService) Reloading(
-	ctx context.Context, r *delivery.ReloadingRequest,
-) (*delivery.ReloadingResponse, error) {
-	if p, ok := socket.PeerOf(ctx); ok && s.server.cfg.Consumers != nil {
-		s.server.cfg.Consumers.Reloading(consumers.ProcessOf(p), time.Duration(r.GetTimeoutSeconds())*time.Second)
-	}
-	return &delivery.ReloadingResponse{}, nil
 }

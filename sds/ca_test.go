@@ -14,8 +14,8 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// testCA is a root and an intermediate of one trust domain.
-type testCA struct {
+// testChain is a root and an intermediate of one trust domain.
+type testChain struct {
 	t            *testing.T
 	domain       trust.Domain
 	root, issuer *x509.Certificate
@@ -23,13 +23,13 @@ type testCA struct {
 	generation   uint64
 }
 
-func newCA(t *testing.T, domain string) *testCA {
+func newCA(t *testing.T, domain string) *testChain {
 	t.Helper()
 	d, err := trust.ParseDomain(domain)
 	must(t, err)
 	rootKey := newKey(t)
 	key := newKey(t)
-	ca := &testCA{t: t, domain: d, key: key}
+	ca := &testChain{t: t, domain: d, key: key}
 	ca.root = ca.sign(caTemplate(domain+" root"), nil, rootKey, rootKey)
 	ca.issuer = ca.sign(caTemplate(domain+" issuer"), ca.root, key, rootKey)
 	return ca
@@ -40,7 +40,7 @@ func caTemplate(name string) *x509.Certificate {
 		KeyUsage: x509.KeyUsageCertSign | x509.KeyUsageCRLSign, NotAfter: time.Now().Add(24 * time.Hour)}
 }
 
-func (ca *testCA) sign(template, parent *x509.Certificate, key, parentKey *ecdsa.PrivateKey) *x509.Certificate {
+func (ca *testChain) sign(template, parent *x509.Certificate, key, parentKey *ecdsa.PrivateKey) *x509.Certificate {
 	ca.t.Helper()
 	template.NotBefore = time.Now().Add(-time.Minute)
 	template.SerialNumber, _ = rand.Int(rand.Reader, big.NewInt(1<<62))
@@ -55,7 +55,7 @@ func (ca *testCA) sign(template, parent *x509.Certificate, key, parentKey *ecdsa
 }
 
 // bundle returns the root and others as a bundle of the domain.
-func (ca *testCA) bundle(more ...*x509.Certificate) *trust.Bundle {
+func (ca *testChain) bundle(more ...*x509.Certificate) *trust.Bundle {
 	ca.t.Helper()
 	ca.generation++
 	b, err := trust.NewBundle(ca.domain, ca.generation, append(more, ca.root))
@@ -63,7 +63,7 @@ func (ca *testCA) bundle(more ...*x509.Certificate) *trust.Bundle {
 	return b
 }
 
-func (ca *testCA) emptyBundle() *trust.Bundle {
+func (ca *testChain) emptyBundle() *trust.Bundle {
 	ca.t.Helper()
 	b, err := trust.NewBundle(ca.domain, 99, nil)
 	must(ca.t, err)
@@ -71,7 +71,7 @@ func (ca *testCA) emptyBundle() *trust.Bundle {
 }
 
 // identity issues an SVID for a path.
-func (ca *testCA) identity(path string) *trust.Identity {
+func (ca *testChain) identity(path string) *trust.Identity {
 	ca.t.Helper()
 	id, err := trust.ParseID(ca.domain.URI() + path)
 	must(ca.t, err)

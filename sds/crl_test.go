@@ -17,7 +17,7 @@ import (
 )
 
 // revoking returns a bundle with a CRL of the issuer that lists these identities' SVIDs.
-func (ca *testCA) revoking(b *trust.Bundle, number int64, ids ...*trust.Identity) *trust.Bundle {
+func (ca *testChain) revoking(b *trust.Bundle, number int64, ids ...*trust.Identity) *trust.Bundle {
 	ca.t.Helper()
 	l := &x509.RevocationList{Number: big.NewInt(number), ThisUpdate: time.Now().Add(-time.Minute), NextUpdate: time.Now().Add(time.Hour)}
 	for _, id := range ids {

@@ -16,27 +16,32 @@ import (
 // secretService is Envoy's secret discovery service.
 type secretService struct {
 	secretv3.UnimplementedSecretDiscoveryServiceServer
-	*Server
+	attestor   *attestor
+	streams    *StreamSet
+	resolver   secretResolver
+	withholder withholder
+	withdraws  bool // see Config.Withdraws
+	metrics    *Metrics
 }
 
 // StreamSecrets serves state-of-the-world SDS. Each response holds all of the stream's resources that exist and omits
 // unknown names. The protocol cannot remove a single secret.
 func (s *secretService) StreamSecrets(stream secretv3.SecretDiscoveryService_StreamSecretsServer) error {
-	sub, _, err := s.open(stream.Context(), APIStateOfTheWorld)
+	sub, _, err := s.streams.open(stream.Context(), s.attestor, APIStateOfTheWorld)
 	if err != nil {
 		return err
 	}
-	defer s.close(sub)
-	in, push := withdrawable(s.Server, stream, func(v *View) error {
-		s.recordOrWithhold(sub, v)
-		d := s.takeChanges(sub, v)
+	defer s.streams.close(sub)
+	in, push := withdrawable(s, stream, func(v *View) error {
+		s.withholder.recordOrWithhold(sub, v)
+		d := s.resolver.takeChanges(sub, v)
 		sub.mu.Lock()
 		resp := sub.Response(d, itemsFrom(v))
 		sub.mu.Unlock()
 		if resp == nil {
 			return nil
 		}
-		s.cfg.Metrics.pushes.WithLabelValues(sub.api).Inc()
+		s.metrics.pushes.WithLabelValues(sub.api).Inc()
 		return stream.Send(resp)
 	})
 	return xds.Serve(in, sub.pump, handler(stream.Context(), sub, sub.Handle), push)
@@ -44,22 +49,22 @@ func (s *secretService) StreamSecrets(stream secretv3.SecretDiscoveryService_Str
 
 // DeltaSecrets serves delta SDS. Each response holds the changed resources and the names that have none.
 func (s *secretService) DeltaSecrets(stream secretv3.SecretDiscoveryService_DeltaSecretsServer) error {
-	sub, _, err := s.open(stream.Context(), APIDelta)
+	sub, _, err := s.streams.open(stream.Context(), s.attestor, APIDelta)
 	if err != nil {
 		return err
 	}
-	defer s.close(sub)
-	in, push := withdrawable(s.Server, stream, func(v *View) error {
-		s.recordOrWithhold(sub, v)
+	defer s.streams.close(sub)
+	in, push := withdrawable(s, stream, func(v *View) error {
+		s.withholder.recordOrWithhold(sub, v)
 		for { // removing a validation context takes two responses; see NobodyAnswer
-			d := s.takeChanges(sub, v)
+			d := s.resolver.takeChanges(sub, v)
 			sub.mu.Lock()
 			resp := sub.DeltaResponse(d, itemsFrom(v))
 			sub.mu.Unlock()
 			if resp == nil {
 				return nil
 			}
-			s.cfg.Metrics.pushes.WithLabelValues(sub.api).Inc()
+			s.metrics.pushes.WithLabelValues(sub.api).Inc()
 			if err := stream.Send(resp); err != nil {
 				return err
 			}
@@ -92,14 +97,14 @@ func (s *secretService) FetchSecrets(
 	if err := secretType.CheckURL(r.GetTypeUrl()); err != nil {
 		return nil, err
 	}
-	p, source, err := s.attest(ctx)
+	p, source, err := s.attestor.attest(ctx)
 	if err != nil {
 		return nil, err
 	}
 	view, _ := source()
-	sub := s.newSubscription(APIStateOfTheWorld, p, view.Pod) // no other goroutine sees it
-	sub.consumer = s.join(sub)
-	defer s.leave(sub)
+	sub := s.streams.shared.newSubscription(APIStateOfTheWorld, p, view.Pod) // no other goroutine sees it
+	sub.join()
+	defer sub.leave(s.streams.stopping)
 	defer sub.forget()
 	if sub.consumer != nil {
 		sub.consumer.SetVerifier(verifierOf(r.GetNode()))
@@ -109,10 +114,10 @@ func (s *secretService) FetchSecrets(
 	}
 	view, _ = source() // subscribing may have changed the view
 	if view.Withdrawn != "" {
-		return nil, s.denied(view.Withdrawn)
+		return nil, s.metrics.denied(view.Withdrawn)
 	}
-	s.recordOrWithhold(sub, view)
-	d := s.takeChanges(sub, view)
+	s.withholder.recordOrWithhold(sub, view)
+	d := s.resolver.takeChanges(sub, view)
 	if len(d.Full) == 0 && len(d.Absent) == 0 {
 		return nil, status.Error(codes.Unavailable, "no identity has been issued to this caller yet; try again")
 	}

@@ -3,7 +3,7 @@
 // serves gRPC health and reflection.
 //
 // Config.Attest identifies each caller and returns a Source of Views. Every response is built from one View, so its
-// key, chain and bundle always match. Server.Streams reports what each stream was sent and has acknowledged.
+// key, chain and bundle always match. StreamSet.Status reports what each stream was sent and has acknowledged.
 //
 // An unknown name never closes a stream. No validation context is sent that would accept every peer, such as one
 // without roots, no file outside Config.Files is read, and no key is logged.

@@ -22,7 +22,7 @@ import (
 )
 
 // line returns a CA's bundle with migration bundles: the other domain of a migration, and former domains without roots.
-func line(t *testing.T, own *testCA, migrationBundles ...*trust.Bundle) *trust.Bundle {
+func line(t *testing.T, own *testChain, migrationBundles ...*trust.Bundle) *trust.Bundle {
 	t.Helper()
 	b, err := own.bundle().WithMigrationBundles(migrationBundles...)
 	must(t, err)
@@ -302,7 +302,7 @@ func TestD5ALeafOfTheOtherDomainWaits(t *testing.T) {
 }
 
 // forged returns an identity whose trust domain differs from that of the CA that signs it.
-func forged(t *testing.T, by *testCA, text string) *trust.Identity {
+func forged(t *testing.T, by *testChain, text string) *trust.Identity {
 	t.Helper()
 	id, err := trust.ParseID(text)
 	must(t, err)
@@ -383,13 +383,13 @@ func TestWorkloadAPIWithMigrationBundles(t *testing.T) {
 	want(t, "over", seen(), "spiffe://new.test/web new.test")
 }
 
-// holder counts the subscriptions to each service.
-type holder struct {
+// countedServices counts the subscriptions to each service.
+type countedServices struct {
 	mu    sync.Mutex
 	holds map[string]int
 }
 
-func (h *holder) Subscribe(service string) error {
+func (h *countedServices) Subscribe(service string) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if service == "foo/full" {
@@ -399,7 +399,7 @@ func (h *holder) Subscribe(service string) error {
 	return nil
 }
 
-func (h *holder) Unsubscribe(service string) {
+func (h *countedServices) Unsubscribe(service string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.holds[service]--
@@ -408,7 +408,7 @@ func (h *holder) Unsubscribe(service string) {
 	}
 }
 
-func (h *holder) String() string {
+func (h *countedServices) String() string {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	var out []string
@@ -418,7 +418,7 @@ func (h *holder) String() string {
 	return strings.Join(out, " ")
 }
 
-func (h *holder) wait(t *testing.T, want string) {
+func (h *countedServices) wait(t *testing.T, want string) {
 	t.Helper()
 	for deadline := time.Now().Add(20 * time.Second); h.String() != want; time.Sleep(time.Millisecond) {
 		if time.Now().After(deadline) {
@@ -434,7 +434,7 @@ func TestD25AServiceIsAskedFor(t *testing.T) {
 	web := ca.identity("/web")
 	base := View{Identities: []*trust.Identity{web}, Bundles: []*trust.Bundle{ca.bundle()}, LoadsNaming: true}
 	box := newBox(&base)
-	h := &holder{holds: map[string]int{}}
+	h := &countedServices{holds: map[string]int{}}
 	a := start(t, Config{Attest: box.attest, Services: h})
 	d := a.delta(nil, "service:foo/web", "service:foo", "service:foo/full")
 	want(t, "names", namesOf(d.next()), "")

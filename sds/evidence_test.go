@@ -50,7 +50,7 @@ func waitState(t *testing.T, table *consumers.Table, what string, newest uint64,
 // waitStream waits until some stream satisfies is. The consumer table is updated slightly later.
 func waitStream(a *agent, what string, is func(StreamStatus) bool) {
 	a.t.Helper()
-	for end := time.Now().Add(wait.Limit); !slices.ContainsFunc(a.server.Streams(), is); time.Sleep(time.Millisecond) {
+	for end := time.Now().Add(wait.Limit); !slices.ContainsFunc(a.server.Streams.Status(), is); time.Sleep(time.Millisecond) {
 		if time.Now().After(end) {
 			a.t.Fatalf("never came to be: %s", what)
 		}
@@ -59,7 +59,7 @@ func waitStream(a *agent, what string, is func(StreamStatus) bool) {
 
 // sent returns the last version of a resource sent on each stream, sorted.
 func (a *agent) sent(name string) (all []string) {
-	for _, st := range a.server.Streams() {
+	for _, st := range a.server.Streams.Status() {
 		for _, r := range st.Resources {
 			if r.Name == name {
 				all = append(all, r.Sent.Version)

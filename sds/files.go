@@ -61,8 +61,8 @@ type FileWatcher struct {
 
 // fileWatch polls the files of one ref.
 type fileWatch struct {
-	holders int // the number of subscriptions
-	content task.Poller[*FileContent]
+	subscriptions int
+	content       task.Poller[*FileContent]
 }
 
 // NewFileWatcher returns a watcher that reads nothing until a ref is subscribed to. The directories need not exist yet.
@@ -135,7 +135,7 @@ func (w *FileWatcher) Subscribe(r FileRef) error {
 		watch = w.newWatch(r)
 		w.watched[r] = watch
 	}
-	watch.holders++
+	watch.subscriptions++
 	w.mu.Unlock()
 	if !known && watch.content.Poll(context.Background()) {
 		w.announce() // another caller may have subscribed to it meanwhile
@@ -148,8 +148,8 @@ func (w *FileWatcher) Unsubscribe(r FileRef) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if watch := w.watched[r]; watch != nil {
-		watch.holders--
-		if watch.holders == 0 {
+		watch.subscriptions--
+		if watch.subscriptions == 0 {
 			delete(w.watched, r)
 		}
 	}

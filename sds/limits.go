@@ -1,18 +1,13 @@
 package sds
 
 import (
-	"context"
-	"log/slog"
 	"strings"
 
 	discoveryv3 "github.com/envoyproxy/go-control-plane/envoy/service/discovery/v3"
-	secretv3 "github.com/envoyproxy/go-control-plane/envoy/service/secret/v3"
 	"github.com/spiffe/go-spiffe/v2/proto/spiffe/workload"
-	"google.golang.org/grpc"
 
 	"github.com/chancery-project/chancery/api/delivery"
 	"github.com/chancery-project/chancery/internal/limits"
-	"github.com/chancery-project/chancery/sds/socket"
 )
 
 // Limits of the socket. Those on calls are for each pod, or for each user but root.
@@ -51,34 +46,4 @@ func methodLimits(name string) limits.Method {
 func isJWTCall(name string) bool {
 	return name == workload.SpiffeWorkloadAPI_FetchJWTSVID_FullMethodName ||
 		name == workload.SpiffeWorkloadAPI_ValidateJWTSVID_FullMethodName
-}
-
-// logger returns the logger for records that a peer can cause at will.
-func (s *Server) logger(p socket.Peer) *slog.Logger { return limits.Logger(s.cfg.Logger, p.Caller()) }
-
-// attestedKey is the context key of an attested value.
-type attestedKey struct{}
-
-// attested is the result of attestFirst.
-type attested struct {
-	peer   socket.Peer
-	source Source
-}
-
-// attestFirst attests the caller of a unary method before its request is read. The handlers of streams do so themselves.
-func (s *Server) attestFirst(
-	ctx context.Context, request any, info *grpc.UnaryServerInfo, next grpc.UnaryHandler,
-) (any, error) {
-	if first, ok := info.Server.(interface{ AttestFirst(context.Context) error }); ok { // a service of Config.Also
-		if err := first.AttestFirst(ctx); err != nil {
-			return nil, err
-		}
-	} else if info.FullMethod == secretv3.SecretDiscoveryService_FetchSecrets_FullMethodName || isJWTCall(info.FullMethod) {
-		p, source, err := s.attest(ctx)
-		if err != nil {
-			return nil, err
-		}
-		ctx = context.WithValue(ctx, attestedKey{}, attested{p, source})
-	}
-	return next(ctx, request)
 }

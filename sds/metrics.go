@@ -3,6 +3,8 @@ package sds
 import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promauto"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 )
 
 // Metrics holds the server's metrics. Labels are bounded: resources are counted by kind, never by name.
@@ -56,4 +58,11 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 	m.kept.WithLabelValues("order")
 	m.kept.WithLabelValues("disk")
 	return m
+}
+
+// denied counts a refusal and returns the error for the caller.
+func (m *Metrics) denied(reason string) error {
+	m.refusals.WithLabelValues(reason).Inc()
+	m.refused.Inc()
+	return status.Errorf(codes.PermissionDenied, "no identity issued: %s", reason)
 }

@@ -3,6 +3,7 @@ package sds
 import (
 	"sync"
 
+	"github.com/chancery-project/chancery/internal/limits"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/sds/socket"
 )
@@ -63,24 +64,31 @@ func (s *podShares) add(share podShare, name string, n int) bool {
 	return true
 }
 
+// podWatches watches the files and services that streams subscribe to, within each pod's share.
+type podWatches struct {
+	watches Subscriptions
+	shares  podShares
+}
+
 // subscribe starts watching what a name refers to, within the peer's share. If it returns true, drop must be called
 // later.
-func (s *Server) subscribe(p socket.Peer, name string) bool {
+func (w *podWatches) subscribe(p socket.Peer, name string) bool {
 	share := shareOf(p, name)
-	if !s.shares.add(share, name, 1) {
-		s.logger(p).Warn("a pod subscribes to too many services or files; the resource stays pending",
+	if !w.shares.add(share, name, 1) {
+		limits.Logger(w.watches.Logger, p.Caller()).Warn(
+			"a pod subscribes to too many services or files; the resource stays pending",
 			"pod_uid", p.PodUID, "resource", text.Clip(name, maxLoggedName), "limit", share.limit)
 		return false
 	}
-	if !s.watches.Subscribe(name) {
-		s.shares.add(share, name, -1)
+	if !w.watches.Subscribe(name) {
+		w.shares.add(share, name, -1)
 		return false
 	}
 	return true
 }
 
 // drop undoes a successful subscribe.
-func (s *Server) drop(p socket.Peer, name string) {
-	s.watches.Unsubscribe(name)
-	s.shares.add(shareOf(p, name), name, -1)
+func (w *podWatches) drop(p socket.Peer, name string) {
+	w.watches.Unsubscribe(name)
+	w.shares.add(shareOf(p, name), name, -1)
 }

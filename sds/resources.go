@@ -121,7 +121,7 @@ func (v *View) Answer(f *FileWatcher, name string) Answer {
 		}
 		return contextAnswer(v, k, name)
 	case KindFileCert, KindFileRoot:
-		if v.Pod.Allows(name) {
+		if v.Pod == nil || v.Pod.Allows(name) {
 			return fileAnswer(f, name)
 		}
 	case KindOther:

@@ -299,7 +299,7 @@ func (a *agent) waitFor(what string, cond func(StreamStatus) bool) StreamStatus 
 func (a *agent) waitForAll(what string, n int, cond func(StreamStatus) bool) []StreamStatus {
 	a.t.Helper()
 	for end := time.Now().Add(wait.Limit); ; time.Sleep(time.Millisecond) {
-		all := a.server.Streams()
+		all := a.server.Streams.Status()
 		if len(all) == n && !slices.ContainsFunc(all, func(st StreamStatus) bool { return !cond(st) }) {
 			return all
 		}
@@ -529,7 +529,7 @@ func TestAttestRefuses(t *testing.T) {
 	_, err = a.fetch("default")
 	wantCode(t, err, codes.PermissionDenied, "no identity issued")
 	want(t, "counted", a.metric("attestation_failures_total", "uid_not_allowed"), 2)
-	want(t, "streams", len(a.server.Streams()), 0)
+	want(t, "streams", len(a.server.Streams.Status()), 0)
 }
 
 func (a *agent) fetch(names ...string) (*discoveryv3.DiscoveryResponse, error) {
@@ -702,9 +702,9 @@ func TestSharedMarshalling(t *testing.T) {
 	must(t, err)
 	var made []*Secret
 	for range 2 {
-		sub := s.newSubscription(APIDelta, socket.Peer{}, nil)
+		sub := s.Streams.shared.newSubscription(APIDelta, socket.Peer{}, nil)
 		must(t, sub.Replace([]string{"default", "ALL"}))
-		made = append(made, s.takeChanges(sub, box.view).Full...)
+		made = append(made, s.secrets.resolver.takeChanges(sub, box.view).Full...)
 	}
 	if made[0] != made[2] || made[1] != made[3] {
 		t.Error("two streams were given resources of their own")

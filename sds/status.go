@@ -2,7 +2,6 @@ package sds
 
 import (
 	"cmp"
-	"maps"
 	"slices"
 	"time"
 
@@ -47,28 +46,16 @@ type NACK struct {
 	Message string
 }
 
-// Streams returns the state of all open streams, oldest first.
-func (s *Server) Streams() []StreamStatus {
-	s.mu.Lock()
-	subs := slices.Collect(maps.Keys(s.streams))
-	s.mu.Unlock()
-	slices.SortFunc(subs, func(a, b *subscription) int { return a.since.Compare(b.since) })
-	out := make([]StreamStatus, len(subs))
-	for i, sub := range subs {
-		out[i] = sub.status()
-	}
-	return out
-}
-
 func (sub *subscription) status() StreamStatus {
 	sub.mu.Lock()
 	defer sub.mu.Unlock()
 	st := StreamStatus{API: sub.api, Peer: sub.peer, Node: sub.Node, Since: sub.since, LastNACK: sub.nack}
 	st.ShortCRLs, _ = sub.shortCRLs.Load().(string)
 	for name, e := range sub.Names {
-		r := ResourceStatus{Name: name, Unknown: e.unknown, Acked: e.acked, federated: sub.meaning(name) != name}
+		r := ResourceStatus{Name: name, Unknown: e.unknown, federated: sub.meaning(name) != name}
+		r.Acked = Confirmed{e.acknowledged.version, e.acknowledged.generation}
 		if e.Sent != nil {
-			r.Sent = Confirmed{e.Sent.Version, e.current}
+			r.Sent = Confirmed{e.Sent.Version, e.sent.generation}
 		}
 		st.Resources = append(st.Resources, r)
 	}

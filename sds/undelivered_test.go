@@ -34,10 +34,10 @@ func TestOnlyALastingLackIsUndelivered(t *testing.T) {
 		after := func(d time.Duration, when, kind string) {
 			t.Helper()
 			synctest.Wait()
-			a.server.Undelivered()
+			a.server.Streams.Undelivered()
 			time.Sleep(d)
 			got := ""
-			for _, p := range a.server.Undelivered() {
+			for _, p := range a.server.Streams.Undelivered() {
 				got += p.GetFailure()
 			}
 			want(t, when, got, kind)

@@ -14,9 +14,9 @@ import (
 // maxShownDirectory bounds the path that a writer reports, in bytes.
 const maxShownDirectory = 100
 
-// unpinnedWriters are the running writers that choose their identity again after a reboot, because they have no --id
+// UnpinnedWriters are the running writers that choose their identity again after a reboot, because they have no --id
 // and their directory does not survive it.
-type unpinnedWriters struct {
+type UnpinnedWriters struct {
 	calls sync.Map // the keys are of type *unpinnedCall
 }
 
@@ -27,7 +27,7 @@ type unpinnedCall struct {
 }
 
 // add records an attested call until it ends, if the call is from such a writer.
-func (u *unpinnedWriters) add(ctx context.Context, source Source) {
+func (u *UnpinnedWriters) add(ctx context.Context, source Source) {
 	named := metadata.ValueFromIncomingContext(ctx, delivery.UnpinnedHeader)
 	if len(named) == 0 {
 		return
@@ -38,10 +38,10 @@ func (u *unpinnedWriters) add(ctx context.Context, source Source) {
 	context.AfterFunc(ctx, func() { u.calls.Delete(call) })
 }
 
-// WritersThatNeedID returns the sorted directories of the running writers that could not choose an identity after a
+// NeedID returns the sorted directories of the running writers that could not choose an identity after a
 // reboot, because they have several registered ones.
-func (s *Server) WritersThatNeedID() (directories []string) {
-	for key := range s.unpinned.calls.Range {
+func (u *UnpinnedWriters) NeedID() (directories []string) {
+	for key := range u.calls.Range {
 		call := key.(*unpinnedCall)
 		if view, _ := call.source(); len(view.Origins.GetRegistered()) > 1 {
 			directories = append(directories, call.directory)

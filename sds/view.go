@@ -64,10 +64,10 @@ type Pod struct {
 	Dirs []string // the only directories whose files it may read
 }
 
-// Allows reports whether a resource name refers to no file outside the pod's directories. A nil Pod allows all names.
+// Allows reports whether a resource name refers to no file outside the pod's directories.
 func (p *Pod) Allows(name string) bool {
 	ref, isFile := ParseFileRef(name)
-	if p == nil || !isFile {
+	if !isFile {
 		return true
 	}
 	inside := func(path string) bool {

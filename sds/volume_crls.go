@@ -29,7 +29,7 @@ func crlVersion(c *trust.CRLs) string {
 func (s *deliveryService) FetchCRLs(
 	ctx context.Context, r *delivery.FetchCRLsRequest,
 ) (*delivery.FetchCRLsResponse, error) {
-	a := s.streamOf(ctx, r.GetReceipt())
+	a := s.receipts.streamOf(ctx, r.GetReceipt())
 	if a == nil {
 		return nil, errReceipt
 	}

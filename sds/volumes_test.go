@@ -10,9 +10,9 @@ import (
 )
 
 func TestOnlyTheDriverReportsVolumes(t *testing.T) {
-	s := &deliveryService{server: new(Server)}
+	s := &deliveryService{volumes: new(VolumeReports)}
 	_, err := s.ReportVolumes(t.Context(), &delivery.ReportVolumesRequest{Pods: map[string]uint32{"pod": 1}})
-	if _, known := s.server.Volumes(); status.Code(err) != codes.PermissionDenied || known {
+	if _, known := s.volumes.Mounted(); status.Code(err) != codes.PermissionDenied || known {
 		t.Errorf("got %v; the report was taken: %t", err, known)
 	}
 }

@@ -1,10 +1,8 @@
 package sds
 
 import (
-	"context"
 	"log/slog"
 
-	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/limits"
 	"github.com/chancery-project/chancery/internal/text"
 )
@@ -47,18 +45,5 @@ func (h *Subscriptions) Unsubscribe(name string) {
 		h.Files.Unsubscribe(ref)
 	} else if service, ok := IsService(name); ok {
 		h.Services.Unsubscribe(service)
-	}
-}
-
-// watchFiles wakes all streams when the content of a file changes, until ctx is canceled.
-func (s *Server) watchFiles(ctx context.Context) {
-	changed := s.files.Changes()
-	for clock.Await(ctx, changed) {
-		changed = s.files.Changes() // before the streams read the files, so that no change is missed
-		s.mu.Lock()
-		for sub := range s.streams {
-			go sub.pump.Wake()
-		}
-		s.mu.Unlock()
 	}
 }

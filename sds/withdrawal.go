@@ -1,31 +1,21 @@
 package sds
 
-import (
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
-)
-
-// denied counts a refusal and returns the error for the caller.
-func (s *Server) denied(reason string) error {
-	s.cfg.Metrics.refusals.WithLabelValues(reason).Inc()
-	s.cfg.Metrics.refused.Inc()
-	return status.Errorf(codes.PermissionDenied, "no identity issued: %s", reason)
-}
-
 // requests is the receiving side of a stream.
 type requests[R any] interface{ Recv() (R, error) }
 
 // withdrawable returns in and push, changed so that a view with Withdrawn closes the stream. A push that was not
 // caused by a request cannot do that by itself, because the handler is blocked in Recv.
-func withdrawable[R any](s *Server, in requests[R], push func(*View) error) (requests[R], func(*View) error) {
-	if !s.cfg.Withdraws { // saves a goroutine per stream
+func withdrawable[R any](
+	s *secretService, in requests[R], push func(*View) error,
+) (requests[R], func(*View) error) {
+	if !s.withdraws { // saves a goroutine per stream
 		return in, push
 	}
 	stop := make(chan error, 1)
 	var denial error // pushes are never concurrent
 	return interruptible[R]{in, stop}, func(v *View) error {
 		if denial == nil && v.Withdrawn != "" {
-			denial = s.denied(v.Withdrawn)
+			denial = s.metrics.denied(v.Withdrawn)
 			stop <- denial
 		}
 		if denial != nil {

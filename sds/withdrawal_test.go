@@ -74,7 +74,7 @@ func (refusingService) AttestFirst(context.Context) error {
 }
 
 func TestAnotherServiceAttestsItsCallerFirst(t *testing.T) {
-	_, err := new(Server).attestFirst(t.Context(), nil, &grpc.UnaryServerInfo{Server: refusingService{}},
+	_, err := new(attestor).attestFirst(t.Context(), nil, &grpc.UnaryServerInfo{Server: refusingService{}},
 		func(context.Context, any) (any, error) { return nil, nil })
 	wantCode(t, err, codes.PermissionDenied, "no pod")
 }
@@ -83,9 +83,9 @@ func TestNobodyIsServedWithoutAttestation(t *testing.T) {
 	if _, err := NewServer(Config{}); err == nil {
 		t.Error("a server without Attest was created")
 	}
-	s := &secretService{Server: start(t, Config{Attest: newBox(new(View)).attest}).server}
-	_, err := s.FetchSecrets(t.Context(), &discoveryv3.DiscoveryRequest{TypeUrl: typeURL})
+	s := start(t, Config{Attest: newBox(new(View)).attest}).server
+	_, err := s.secrets.FetchSecrets(t.Context(), &discoveryv3.DiscoveryRequest{TypeUrl: typeURL})
 	wantCode(t, err, codes.Internal, "no peer credentials")
-	_, _, err = s.jwtView(t.Context(), nil)
+	_, _, err = s.workloads.jwtView(t.Context(), nil)
 	wantCode(t, err, codes.Internal, "no peer credentials")
 }

@@ -26,6 +26,12 @@ const (
 	rootACKTimeout = 5 * time.Second
 )
 
+// withholder applies these rules to SDS streams.
+type withholder struct {
+	// siblings returns the SDS streams of a stream's process, itself included.
+	siblings func(*subscription) []*subscription
+}
+
 // wantedSVID is an identity that a stream subscribes to.
 type wantedSVID struct {
 	name, version string
@@ -35,12 +41,12 @@ type wantedSVID struct {
 }
 
 // wantedSVIDs returns the identities that a stream should have.
-func (sub *subscription) wantedSVIDs(s *Server, v *View) []wantedSVID {
+func (sub *subscription) wantedSVIDs(v *View) []wantedSVID {
 	sub.mu.Lock()
 	defer sub.mu.Unlock()
 	var out []wantedSVID
 	add := func(name string) {
-		a := v.Answer(s.files, name)
+		a := v.Answer(sub.shared.files, name)
 		if a.Identity == nil {
 			return
 		}
@@ -70,13 +76,13 @@ func (sub *subscription) wantedSVIDs(s *Server, v *View) []wantedSVID {
 
 // recordOrWithhold decides which SVIDs a stream may be sent now: the proxy must have acknowledged their roots, and the
 // consumer table must have recorded them. The others are withheld, and a retry is scheduled.
-func (s *Server) recordOrWithhold(sub *subscription, v *View) {
+func (w withholder) recordOrWithhold(sub *subscription, v *View) {
 	withheld := map[string]bool{}
 	retryIn := time.Duration(0)
 	var entries []consumers.SVID
 	var fresh []string // names with a new version
-	for _, d := range sub.wantedSVIDs(s, v) {
-		if d.sentVersion != "" && d.sentVersion != d.version && s.waitsForRoot(sub, v, d) {
+	for _, d := range sub.wantedSVIDs(v) {
+		if d.sentVersion != "" && d.sentVersion != d.version && w.waitsForRoot(sub, v, d) {
 			withheld[d.name] = true
 			retryIn = retryAfter
 			continue
@@ -91,9 +97,9 @@ func (s *Server) recordOrWithhold(sub *subscription, v *View) {
 			retryIn = retryAfter
 			for _, name := range fresh {
 				withheld[name] = true
-				s.cfg.Metrics.kept.WithLabelValues("disk").Inc()
+				sub.shared.metrics.kept.WithLabelValues("disk").Inc()
 			}
-			s.cfg.Logger.Debug("SVID not served; the proxy keeps its current one",
+			sub.shared.logger.Debug("SVID not served; the proxy keeps its current one",
 				"node", sub.nodeID(), "uid", sub.peer.UID, "reason", err.Error())
 		}
 	}
@@ -126,7 +132,7 @@ func svidOf(name, version string, id *trust.Identity) consumers.SVID {
 
 // rootUnacknowledged returns the key ID of a new SVID's root if some stream of the proxy has not acknowledged that
 // root. An ordinary renewal keeps the root, and never waits.
-func (s *Server) rootUnacknowledged(sub *subscription, v *View, d wantedSVID) (root []byte, unacknowledged bool) {
+func (w withholder) rootUnacknowledged(sub *subscription, v *View, d wantedSVID) (root []byte, unacknowledged bool) {
 	var roots []*x509.Certificate
 	if own := v.Own(); own != nil {
 		roots = own.All()
@@ -136,7 +142,7 @@ func (s *Server) rootUnacknowledged(sub *subscription, v *View, d wantedSVID) (r
 	if sameRoot || !HasRoot(v.Own(), root) {
 		return nil, false
 	}
-	return root, slices.ContainsFunc(s.siblings(sub), func(other *subscription) bool { return other.lacksRoot(v, root) })
+	return root, slices.ContainsFunc(w.siblings(sub), func(other *subscription) bool { return other.lacksRoot(v, root) })
 }
 
 // canWait reports whether the proxy may keep the SVID that it has. It may for as long as that works, because a working
@@ -152,8 +158,8 @@ func (d wantedSVID) canWait(v *View, waited time.Duration) bool {
 
 // waitsForRoot reports whether a new SVID must still wait for the ACK of its root. It also starts and ends the name's
 // rootWait, and warns of a wait that is long or is given up.
-func (s *Server) waitsForRoot(sub *subscription, v *View, d wantedSVID) bool {
-	root, unacknowledged := s.rootUnacknowledged(sub, v, d) // locks the proxy's streams, so it precedes the lock
+func (w withholder) waitsForRoot(sub *subscription, v *View, d wantedSVID) bool {
+	root, unacknowledged := w.rootUnacknowledged(sub, v, d) // locks the proxy's streams, so it precedes the lock
 	sub.mu.Lock()
 	defer sub.mu.Unlock()
 	e := sub.Names[d.name]
@@ -166,10 +172,10 @@ func (s *Server) waitsForRoot(sub *subscription, v *View, d wantedSVID) bool {
 	}
 	if e.wait.since.IsZero() { // the wait starts
 		e.wait.since = time.Now()
-		s.cfg.Metrics.kept.WithLabelValues("order").Inc()
+		sub.shared.metrics.kept.WithLabelValues("order").Inc()
 	}
 	warn := func(message string) {
-		s.logger(sub.peer).Warn(message, "node", sub.Node, "uid", sub.peer.UID,
+		sub.logger().Warn(message, "node", sub.Node, "uid", sub.peer.UID,
 			"resource", text.Clip(d.name, maxLoggedName), "root", fmt.Sprintf("%x", root))
 	}
 	waited := time.Since(e.wait.since)
@@ -198,8 +204,8 @@ func (sub *subscription) lacksRoot(v *View, root []byte) bool {
 	sub.mu.Lock()
 	defer sub.mu.Unlock()
 	for name, e := range sub.Names {
-		acknowledged := e.Sent != nil && e.acked.Version != ""
-		if acknowledged && v.TrustsOwn(name) && !HasRoot(e.trusts, root) {
+		acknowledged := e.Sent != nil && e.acknowledged.version != ""
+		if acknowledged && v.TrustsOwn(name) && !HasRoot(e.acknowledged.roots, root) {
 			return true
 		}
 	}

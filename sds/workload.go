@@ -1,6 +1,7 @@
 package sds
 
 import (
+	"context"
 	"slices"
 	"time"
 
@@ -20,7 +21,10 @@ import (
 // differs from the one before.
 type workloadService struct {
 	workload.UnimplementedSpiffeWorkloadAPIServer
-	*Server
+	attestor *attestor
+	streams  *StreamSet
+	receipts *receipts
+	metrics  *Metrics
 }
 
 // HeaderKeysInMemory is a gRPC header. A Workload API client that sets it to "true" promises not to export its private
@@ -35,14 +39,14 @@ var errWithdrawn = status.Error(codes.PermissionDenied,
 func (s *workloadService) FetchX509SVID(
 	_ *workload.X509SVIDRequest, stream workload.SpiffeWorkloadAPI_FetchX509SVIDServer,
 ) error {
-	return deliver(s.Server, stream, APIX509SVID, SVIDVersion, SVIDResponse)
+	return deliver(s, stream, APIX509SVID, SVIDVersion, SVIDResponse)
 }
 
 // FetchX509Bundles streams the bundles of all trust domains that the caller may verify.
 func (s *workloadService) FetchX509Bundles(
 	_ *workload.X509BundlesRequest, stream workload.SpiffeWorkloadAPI_FetchX509BundlesServer,
 ) error {
-	return deliver(s.Server, stream, APIX509Bundles, BundlesVersion, BundlesResponse)
+	return deliver(s, stream, APIX509Bundles, BundlesVersion, BundlesResponse)
 }
 
 // noneValid reports whether every SVID of a view has expired or is not yet valid.
@@ -54,26 +58,20 @@ func noneValid(v *View) bool {
 // deliver sends the result of render whenever the view's version changes. The version is empty while there is nothing
 // to send.
 func deliver[T any](
-	s *Server, stream grpc.ServerStreamingServer[T], api string,
+	s *workloadService, stream grpc.ServerStreamingServer[T], api string,
 	version func(*View) string, render func(*View) (*T, error),
 ) error {
-	sub, source, err := s.open(stream.Context(), api)
+	sub, source, err := s.streams.open(stream.Context(), s.attestor, api)
 	if err != nil {
 		return err
 	}
-	defer s.close(sub)
-	sub.acks = expectAcknowledgments(stream.Context(), sub)
-	defer sub.acks.close()
+	defer s.streams.close(sub)
+	if acknowledges(stream.Context(), sub) {
+		sub.acks = expectAcknowledgments(stream.Context(), sub, s.receipts)
+		defer sub.acks.close()
+	}
 	first, _ := source()
-	// A client that acknowledges writes its key to files, so a declaration in its registration or pod does not apply.
-	declared := first.KeysInMemory && sub.acks == nil
-	inMemory := metadata.ValueFromIncomingContext(stream.Context(), HeaderKeysInMemory)
-	if sub.consumer != nil && (declared || slices.Contains(inMemory, "true")) {
-		sub.consumer.KeysInMemory()
-	}
-	if sub.consumer != nil {
-		sub.consumer.SetVerifier(workloadVerifier(stream.Context(), api))
-	}
+	describeClient(stream.Context(), sub, first)
 	sent := ""
 	for {
 		view, changed := source()
@@ -81,7 +79,7 @@ func deliver[T any](
 		withheld := false
 		switch {
 		case view.Withdrawn != "":
-			return s.denied(view.Withdrawn)
+			return s.metrics.denied(view.Withdrawn)
 		case current == "" && sent != "":
 			return errWithdrawn
 		case current == sent: // nothing to send
@@ -94,12 +92,12 @@ func deliver[T any](
 			return status.Errorf(codes.Unavailable,
 				"the SVID expired at %s, and the agent has not been able to renew it",
 				text.Time(view.Identities[0].NotAfter()))
-		case api == APIX509SVID && !s.recordSVIDs(sub, view): // the caller keeps its current SVID
+		case api == APIX509SVID && !sub.recordSVIDs(view): // the caller keeps its current SVID
 			withheld = true
 		default:
 			var failure error
 			msg, err := limits.Build(stream.Context(), func() (msg *T) {
-				if msg, failure = render(view); failure == nil {
+				if msg, failure = render(view); failure == nil && sub.acks != nil {
 					failure = sub.acks.attach(msg, view)
 				}
 				return msg
@@ -108,28 +106,41 @@ func deliver[T any](
 				return err
 			}
 			if failure != nil {
-				s.logger(sub.peer).Error("cannot build the Workload API response",
+				sub.logger().Error("cannot build the Workload API response",
 					"api", api, "uid", sub.peer.UID, "reason", failure.Error())
 				return status.Error(codes.Internal, "the agent cannot serve this identity; see its log")
 			}
 			if err := stream.Send(msg); err != nil {
 				return err
 			}
-			s.cfg.Metrics.pushes.WithLabelValues(api).Inc()
+			s.metrics.pushes.WithLabelValues(api).Inc()
 		}
 		if !withheld {
 			sent = current
 		}
 		if !withheld && sent != "" {
-			s.recordDelivery(sub, sent, view)
+			sub.recordDelivery(sent, view)
 		}
 		select {
 		case <-changed:
 		case <-sub.retryTimer():
 		case <-stream.Context().Done():
 			return status.FromContextError(stream.Context().Err()).Err()
-		case <-s.stopping:
+		case <-s.streams.stopping:
 			return errStopping
 		}
 	}
+}
+
+// describeClient tells the consumer table, if there is one, how a client keeps its keys and which program it is.
+func describeClient(ctx context.Context, sub *subscription, first *View) {
+	if sub.consumer == nil {
+		return
+	}
+	// A client that acknowledges writes its key to files, so a declaration in its registration or pod does not apply.
+	declared := first.KeysInMemory && sub.acks == nil
+	if declared || slices.Contains(metadata.ValueFromIncomingContext(ctx, HeaderKeysInMemory), "true") {
+		sub.consumer.KeysInMemory()
+	}
+	sub.consumer.SetVerifier(workloadVerifier(ctx, sub.api))
 }

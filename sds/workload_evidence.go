@@ -12,7 +12,7 @@ import (
 
 // recordSVIDs records a view's SVIDs in the consumer table before a Workload API stream is sent them. If that fails, it
 // schedules a retry and returns false.
-func (s *Server) recordSVIDs(sub *subscription, v *View) bool {
+func (sub *subscription) recordSVIDs(v *View) bool {
 	sub.mu.Lock()
 	sub.retryAt = nil
 	sub.mu.Unlock()
@@ -23,8 +23,8 @@ func (s *Server) recordSVIDs(sub *subscription, v *View) bool {
 	if err == nil {
 		return true
 	}
-	s.cfg.Metrics.kept.WithLabelValues("disk").Inc()
-	s.cfg.Logger.Debug("SVID not served; the workload keeps its current one",
+	sub.shared.metrics.kept.WithLabelValues("disk").Inc()
+	sub.shared.logger.Debug("SVID not served; the workload keeps its current one",
 		"uid", sub.peer.UID, "reason", err.Error())
 	sub.mu.Lock()
 	sub.retryAt = time.After(retryAfter)
@@ -47,14 +47,14 @@ func (sub *subscription) retryTimer() <-chan time.Time {
 
 // recordDelivery records what a Workload API stream was sent. That API has no ACKs, so delivery counts as one,
 // unless the client acknowledges responses itself.
-func (s *Server) recordDelivery(sub *subscription, version string, v *View) {
+func (sub *subscription) recordDelivery(version string, v *View) {
 	sub.mu.Lock()
 	e := sub.Names[sub.api]
 	if e == nil || e.Sent.Version != version {
 		e = &entry{Entry: xds.Entry{Sent: &Secret{Name: sub.api, Version: version}}}
 		sub.Names[sub.api] = e
 	}
-	e.current = v.Generation
+	e.sent = secretDelivery{version: version, generation: v.Generation}
 	sub.mu.Unlock()
 	if sub.consumer == nil {
 		return

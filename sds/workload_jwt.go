@@ -167,8 +167,8 @@ func (s *workloadService) ValidateJWTSVID(
 }
 
 // jwtView attests the caller of a unary method, and returns its view once that is ready.
-func (s *Server) jwtView(ctx context.Context, ready func(*View) bool) (*View, Source, error) {
-	_, source, err := s.attest(ctx)
+func (s *workloadService) jwtView(ctx context.Context, ready func(*View) bool) (*View, Source, error) {
+	_, source, err := s.attestor.attest(ctx)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -188,7 +188,7 @@ func (s *Server) jwtView(ctx context.Context, ready func(*View) bool) (*View, So
 			return nil, nil, status.Error(codes.Unavailable, "no identity for the caller yet; see the agent's log")
 		case <-ctx.Done():
 			return nil, nil, status.FromContextError(ctx.Err()).Err()
-		case <-s.stopping:
+		case <-s.streams.stopping:
 			return nil, nil, errStopping
 		}
 	}
@@ -196,10 +196,10 @@ func (s *Server) jwtView(ctx context.Context, ready func(*View) bool) (*View, So
 
 // checkJWTView returns an error if a view cannot serve the JWT profile. An empty view means that the first identity is
 // still being issued, unless final is set.
-func (s *Server) checkJWTView(v *View, final bool) error {
+func (s *workloadService) checkJWTView(v *View, final bool) error {
 	switch {
 	case v.Withdrawn != "":
-		return s.denied(v.Withdrawn)
+		return s.metrics.denied(v.Withdrawn)
 	case len(v.Identities) == 0 && v.JWTKeys == nil && final:
 		return errWithdrawn
 	case len(v.Identities) > 0 && (v.JWTKeys == nil || len(v.JWT) != len(v.Identities)):
@@ -215,11 +215,11 @@ func (s *workloadService) FetchJWTBundles(
 	_ *workload.JWTBundlesRequest, stream workload.SpiffeWorkloadAPI_FetchJWTBundlesServer,
 ) error {
 	ctx := stream.Context()
-	_, source, err := s.attest(ctx)
+	_, source, err := s.attestor.attest(ctx)
 	if err != nil {
 		return err
 	}
-	open := s.cfg.Metrics.streams.WithLabelValues(APIJWTBundles)
+	open := s.metrics.streams.WithLabelValues(APIJWTBundles)
 	open.Inc()
 	defer open.Dec()
 	var sent map[string][]byte
@@ -243,7 +243,7 @@ func (s *workloadService) FetchJWTBundles(
 				if err := stream.Send(&workload.JWTBundlesResponse{Bundles: next}); err != nil {
 					return err
 				}
-				s.cfg.Metrics.pushes.WithLabelValues(APIJWTBundles).Inc()
+				s.metrics.pushes.WithLabelValues(APIJWTBundles).Inc()
 				sent = next
 				sentAfter = restored
 			}
@@ -254,7 +254,7 @@ func (s *workloadService) FetchJWTBundles(
 		case <-revocations:
 		case <-ctx.Done():
 			return status.FromContextError(ctx.Err()).Err()
-		case <-s.stopping:
+		case <-s.streams.stopping:
 			return errStopping
 		}
 	}

@@ -86,7 +86,7 @@ func (s *stubJWT) Validate(_ context.Context, token, audience string) (trust.ID,
 }
 
 // jwtViewOf returns a view with the identities /0, /1 and so on.
-func jwtViewOf(ca *testCA, sources ...JWTSource) View {
+func jwtViewOf(ca *testChain, sources ...JWTSource) View {
 	v := View{Bundles: []*trust.Bundle{ca.bundle()}, JWT: sources, JWTKeys: sources[0].(JWTKeys)}
 	for i := range sources {
 		v.Identities = append(v.Identities, ca.identity(fmt.Sprint("/", i)))

@@ -39,7 +39,7 @@ import (
 func uid(n int) string { return fmt.Sprintf("00000000-0000-0000-0000-%012d", n) }
 
 func TestSecurityHeaderIsRequired(t *testing.T) {
-	w := newWorld(t)
+	w := newEndpoint(t)
 	ref, _ := w.pod(uid(1), "/web")
 	for _, md := range []metadata.MD{
 		nil, metadata.Pairs(SecurityHeader, "True"), metadata.Pairs("workload.spiffe.io", "true"),
@@ -51,7 +51,7 @@ func TestSecurityHeaderIsRequired(t *testing.T) {
 }
 
 func TestMutualTLSIsRequired(t *testing.T) {
-	w := newWorld(t)
+	w := newEndpoint(t)
 	ref, _ := w.pod(uid(1), "/web")
 	spire := pkitest.New(t, "spire", nil)
 	following := *w.own
@@ -76,7 +76,7 @@ func TestMutualTLSIsRequired(t *testing.T) {
 }
 
 func TestOnlyListedBrokersOfThisHostAreAdmitted(t *testing.T) {
-	w := newWorld(t)
+	w := newEndpoint(t)
 	ref, _ := w.pod(uid(1), "/web")
 	w.self.set(w.view("/proxy", "/web"))
 	as := func(path string) []func() error {
@@ -93,7 +93,7 @@ func TestOnlyListedBrokersOfThisHostAreAdmitted(t *testing.T) {
 }
 
 // revoking returns a view of the broker in which a certificate is revoked.
-func (w *world) revoking(v *sds.View, leaf *x509.Certificate) *sds.View {
+func (w *endpoint) revoking(v *sds.View, leaf *x509.Certificate) *sds.View {
 	crl := must(x509.CreateRevocationList(rand.Reader, &x509.RevocationList{
 		Number: big.NewInt(1), NextUpdate: time.Now().Add(time.Hour),
 		RevokedCertificateEntries: []x509.RevocationListEntry{
@@ -106,24 +106,24 @@ func (w *world) revoking(v *sds.View, leaf *x509.Certificate) *sds.View {
 
 func TestStreamsEndWithTheBrokersAccess(t *testing.T) {
 	for name, c := range map[string]struct {
-		next   func(w *world, presented *x509.Certificate) *sds.View
+		next   func(w *endpoint, presented *x509.Certificate) *sds.View
 		code   codes.Code
 		reason string
 	}{
-		"withdrawn": {func(*world, *x509.Certificate) *sds.View { return &sds.View{Withdrawn: "gone"} },
+		"withdrawn": {func(*endpoint, *x509.Certificate) *sds.View { return &sds.View{Withdrawn: "gone"} },
 			codes.PermissionDenied, ReasonNotAttested},
-		"its SVID is pending": {func(w *world, _ *x509.Certificate) *sds.View { return w.view() },
+		"its SVID is pending": {func(w *endpoint, _ *x509.Certificate) *sds.View { return w.view() },
 			codes.Unavailable, ReasonNotReady},
-		"its identity is revoked": {func(w *world, _ *x509.Certificate) *sds.View {
+		"its identity is revoked": {func(w *endpoint, _ *x509.Certificate) *sds.View {
 			v := w.view("/proxy")
 			return w.revoking(v, v.Identities[0].Leaf())
 		}, codes.PermissionDenied, ReasonRevoked},
-		"its former certificate is revoked": {func(w *world, presented *x509.Certificate) *sds.View {
+		"its former certificate is revoked": {func(w *endpoint, presented *x509.Certificate) *sds.View {
 			return w.revoking(w.view("/proxy"), presented)
 		}, codes.Unauthenticated, ReasonUnauthenticated},
 	} {
 		t.Run(name, func(t *testing.T) {
-			w := newWorld(t)
+			w := newEndpoint(t)
 			ref, web := w.pod(uid(1), "/web")
 			calls := open(w.ctx, w.api, ref)
 			w.expect("at first", calls, codes.OK, "")
@@ -135,7 +135,7 @@ func TestStreamsEndWithTheBrokersAccess(t *testing.T) {
 }
 
 func TestRefusalsAreLoggedAndCounted(t *testing.T) {
-	w := newWorld(t)
+	w := newEndpoint(t)
 	ref, _ := w.pod(uid(1), "/web")
 	agent, _ := w.pod(uid(2), "/agent")
 	fetch := func(ctx context.Context, api brokerpb.APIClient, ref *brokerpb.WorkloadReference, audience ...string) {
@@ -168,7 +168,7 @@ func TestRefusalsAreLoggedAndCounted(t *testing.T) {
 }
 
 func TestOnlyTheStandardServiceIsServed(t *testing.T) {
-	w := newWorld(t)
+	w := newEndpoint(t)
 	stream := must(reflectionv1.NewServerReflectionClient(w.dial(issue(w.ca, "/proxy"))).ServerReflectionInfo(w.ctx))
 	stream.Send(&reflectionv1.ServerReflectionRequest{
 		MessageRequest: new(reflectionv1.ServerReflectionRequest_ListServices),
@@ -185,7 +185,7 @@ func TestOnlyTheStandardServiceIsServed(t *testing.T) {
 }
 
 func TestInvalidReferences(t *testing.T) {
-	w := newWorld(t)
+	w := newEndpoint(t)
 	w.pod(uid(1), "/web")
 	type object = brokerpb.KubernetesObjectReference
 	type key = brokerpb.KubernetesObjectKey
@@ -208,7 +208,7 @@ func TestInvalidReferences(t *testing.T) {
 }
 
 func TestWorkloadMustExistAndBeEntitled(t *testing.T) {
-	w := newWorld(t)
+	w := newEndpoint(t)
 	unregistered, _ := w.process()
 	agent, _ := w.process("/agent")
 	unknown := reference(&brokerpb.KubernetesObjectReference{Type: pods, Uid: uid(9)})
@@ -231,7 +231,7 @@ func TestWorkloadMustExistAndBeEntitled(t *testing.T) {
 }
 
 func TestPIDsOfAnotherNamespaceAreRefused(t *testing.T) {
-	w := newWorld(t)
+	w := newEndpoint(t)
 	cmd := exec.Command("sleep", "600")
 	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWPID}
 	if err := cmd.Start(); errors.Is(err, syscall.EPERM) {
@@ -247,7 +247,7 @@ func TestPIDsOfAnotherNamespaceAreRefused(t *testing.T) {
 }
 
 func TestEachX509ResponseHasTheFullStateOfItsWorkload(t *testing.T) {
-	w := newWorld(t)
+	w := newEndpoint(t)
 	p, web := w.process("/web", "/admin", "/batch")
 	other, _ := w.pod(uid(1), "/db")
 	partner := must(trust.NewBundle(must(trust.ParseDomain("partner.example")), 1,
@@ -291,7 +291,7 @@ func TestEachX509ResponseHasTheFullStateOfItsWorkload(t *testing.T) {
 }
 
 func TestJWTProfile(t *testing.T) {
-	w := newWorld(t)
+	w := newEndpoint(t)
 	ref, web := w.pod(uid(1), "/web", "/admin", "/batch")
 	web.view.Hints = []string{"a", "b", "a"}
 	fetch := func(id string, audiences ...string) (got []string, _ error) {
@@ -323,7 +323,7 @@ func TestJWTProfile(t *testing.T) {
 }
 
 func TestStreamsEndWithTheirWorkloadOnly(t *testing.T) {
-	w := newWorld(t)
+	w := newEndpoint(t)
 	p, exiting := w.process("/a")
 	deletedRef, deleted := w.pod(uid(1), "/b")
 	withdrawnRef, withdrawn := w.pod(uid(2), "/c")
@@ -357,7 +357,7 @@ func TestStreamsEndWithTheirWorkloadOnly(t *testing.T) {
 
 // A consumer has at most 64 SVIDs, and a node more pods.
 func TestEvidenceCoversEachWorkloadOfABroker(t *testing.T) {
-	w := newWorld(t)
+	w := newEndpoint(t)
 	ctx, disconnect := context.WithCancel(w.ctx)
 	defer disconnect()
 	var streams []brokerpb.API_SubscribeToX509SVIDClient
@@ -384,7 +384,7 @@ func TestEvidenceCoversEachWorkloadOfABroker(t *testing.T) {
 }
 
 func TestBounds(t *testing.T) {
-	w := newWorld(t)
+	w := newEndpoint(t)
 	ref, _ := w.pod(uid(1), "/web")
 	large := &brokerpb.WorkloadReference{Reference: &anypb.Any{Value: make([]byte, maxJWTMessage)}}
 	w.expect("a large request", open(w.ctx, w.api, large), codes.ResourceExhausted, "")

@@ -15,7 +15,7 @@ import (
 )
 
 // under returns an SVID with the chain of its issuer, which is under the world's root.
-func (w *world) under(path string, chain ...*pkitest.CA) *trust.Identity {
+func (w *endpoint) under(path string, chain ...*pkitest.CA) *trust.Identity {
 	key := pkitest.NewKey()
 	certs := must(x509.ParseCertificates(must(x509.CreateCertificate(rand.Reader, &x509.Certificate{
 		NotAfter: time.Now().Add(time.Hour), URIs: []*url.URL{idOf(path).URL()},
@@ -27,7 +27,7 @@ func (w *world) under(path string, chain ...*pkitest.CA) *trust.Identity {
 }
 
 func TestOnlyOwnIssuersMakeBrokers(t *testing.T) {
-	w := newWorld(t)
+	w := newEndpoint(t)
 	ref, _ := w.pod(uid(1), "/web")
 	use := func(issuer *pkitest.CA) {
 		view := w.view("/proxy")

@@ -55,7 +55,8 @@ func setOf(generation uint64, policies ...string) *policy.Set {
 	return s
 }
 
-type world struct {
+// filterServer is a running Server with one workload, and a client of it.
+type filterServer struct {
 	t        *testing.T
 	workload *Workload
 	server   *Server
@@ -89,7 +90,7 @@ func must(t *testing.T, err error) {
 }
 
 // start serves on a real Unix socket.
-func start(t *testing.T) *world {
+func start(t *testing.T) *filterServer {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "run", "agent.sock")
 	l, err := socket.Listen(path)
@@ -106,15 +107,15 @@ func (knownPeer) ServerHandshake(c net.Conn) (net.Conn, credentials.AuthInfo, er
 
 func (k knownPeer) Clone() credentials.TransportCredentials { return k }
 
-func startInBubble(t *testing.T) *world {
+func startInBubble(t *testing.T) *filterServer {
 	t.Helper()
 	l := bufconn.Listen(1 << 16)
 	return serve(t, l, knownPeer{}, "passthrough:bufconn", grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return l.DialContext(ctx) }))
 }
 
-func serve(t *testing.T, l net.Listener, creds credentials.TransportCredentials, target string, opts ...grpc.DialOption) *world {
+func serve(t *testing.T, l net.Listener, creds credentials.TransportCredentials, target string, opts ...grpc.DialOption) *filterServer {
 	t.Helper()
-	w := &world{t: t, log: new(safeBuffer)}
+	w := &filterServer{t: t, log: new(safeBuffer)}
 	logger := slog.New(slog.NewTextHandler(w.log, nil))
 	w.workload = NewWorkload(logger)
 	var err error
@@ -131,7 +132,7 @@ func serve(t *testing.T, l net.Listener, creds credentials.TransportCredentials,
 	return w
 }
 
-func (w *world) enforce(s *policy.Set) uint64 {
+func (w *filterServer) enforce(s *policy.Set) uint64 {
 	w.t.Helper()
 	n, err := w.workload.Enforce(s)
 	must(w.t, err)
@@ -139,7 +140,7 @@ func (w *world) enforce(s *policy.Set) uint64 {
 }
 
 // until waits until the workload's enforcement state satisfies cond.
-func (w *world) until(what string, cond func(State) bool) State {
+func (w *filterServer) until(what string, cond func(State) bool) State {
 	w.t.Helper()
 	limit := time.After(20 * time.Second)
 	for {
@@ -163,7 +164,7 @@ type sotw struct {
 	last   *discoveryv3.DiscoveryResponse
 }
 
-func (w *world) sotw(names ...string) *sotw {
+func (w *filterServer) sotw(names ...string) *sotw {
 	w.t.Helper()
 	stream, err := w.client.StreamExtensionConfigs(w.t.Context())
 	must(w.t, err)

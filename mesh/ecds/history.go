@@ -52,16 +52,17 @@ type update struct {
 	taken   atomic.Pointer[time.Time] // when all proxies had acknowledged it; nil until then
 }
 
-// missedBy reports whether a connection began before the update was in effect. Until all proxies have acknowledged it,
-// its arrival counts, so that a proxy that does not answer cannot have new connections closed without end.
-func (u *update) missedBy(began time.Time) bool {
-	if u == nil {
+// missedBy reports whether a connection began before the change was in effect. A rule of the first set always was.
+// Until all proxies have acknowledged an update, its arrival counts, so that a proxy that does not answer cannot have
+// new connections closed without end.
+func (c *change) missedBy(began time.Time) bool {
+	if c.update == nil {
 		return false
 	}
-	if taken := u.taken.Load(); taken != nil {
+	if taken := c.update.taken.Load(); taken != nil {
 		return began.Before(*taken)
 	}
-	return began.Before(u.arrived)
+	return began.Before(c.update.arrived)
 }
 
 // changeOf returns the change for one rule of a policy, without an update.
@@ -202,7 +203,7 @@ func (h *history) taken(number uint64, now time.Time) {
 
 // mayForbid returns why the policies may have stopped allowing a connection that its report cannot decide, or "".
 func (p *policies) mayForbid(o *open) string {
-	v := view{unknowns: o.unknown, http: o.Request != nil}
+	v := variant{unknowns: o.unknown, http: o.Request != nil}
 	if c := p.missed(o, v.with(addedDenies), p.history.added); c != nil {
 		return fmt.Sprintf("%srule %d of %s is newer and may deny it", undecided, c.index, c.ref)
 	}
@@ -217,9 +218,9 @@ func (p *policies) mayForbid(o *open) string {
 }
 
 // missed returns the newest change whose rule may match a connection, if the connection began before that change was in
-// effect. Otherwise it returns nil. v must be the view of these changes.
-func (p *policies) missed(o *open, v view, changes []change) *change {
-	if len(changes) == 0 || !changes[0].update.missedBy(o.began) {
+// effect. Otherwise it returns nil. v must be the variant of these changes.
+func (p *policies) missed(o *open, v variant, changes []change) *change {
+	if len(changes) == 0 || !changes[0].missedBy(o.began) {
 		return nil
 	}
 	d := p.decide(v, o.Query)
@@ -229,7 +230,7 @@ func (p *policies) missed(o *open, v view, changes []change) *change {
 		return nil
 	}
 	// ofChanges names each policy by the index of its first change.
-	if i, err := strconv.Atoi(d.Policy.Name); err == nil && changes[i+d.Rule].update.missedBy(o.began) {
+	if i, err := strconv.Atoi(d.Policy.Name); err == nil && changes[i+d.Rule].missedBy(o.began) {
 		return &changes[i+d.Rule]
 	}
 	return nil
@@ -237,7 +238,7 @@ func (p *policies) missed(o *open, v view, changes []change) *change {
 
 // ofChanges returns a set with one rule for each change. In those rules, each test of an unknown attribute succeeds. A
 // policy is named by the position of its first change.
-func (v view) ofChanges(source *policy.Set, changes []change, action policy.Action) *policy.Set {
+func (v variant) ofChanges(source *policy.Set, changes []change, action policy.Action) *policy.Set {
 	set := emptyLike(source)
 	var last *policy.Authorization
 	for i, c := range changes {
@@ -258,7 +259,7 @@ func (v view) ofChanges(source *policy.Set, changes []change, action policy.Acti
 }
 
 // ofCertainAllows returns the ALLOW policies, in which each test of an unknown attribute fails.
-func (v view) ofCertainAllows(source *policy.Set) *policy.Set {
+func (v variant) ofCertainAllows(source *policy.Set) *policy.Set {
 	set := emptyLike(source)
 	for _, a := range source.Authorizations {
 		if a.Action == policy.Allow {

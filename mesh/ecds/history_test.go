@@ -157,7 +157,7 @@ func TestNoChangeLeavesADeniedRequestOpen(t *testing.T) {
 	closed := 0
 	for range 40 {
 		c := pkitest.Must(g.Composite(20))
-		whole := view{}.of(c.Set) // without CUSTOM policies
+		whole := variant{}.of(c.Set) // without CUSTOM policies
 		whole.Ports = nil
 		whole.Authorizations = c.Set.Authorizations[:0:0]
 		for _, a := range c.Set.Authorizations {

@@ -37,8 +37,8 @@ type policies struct {
 	// clients request more scopes.
 	kept map[scope]bool
 	size int // bytes of scopes
-	// views are the forms of the set by which open connections are reviewed.
-	views map[view]*policy.Effective
+	// variants are the forms of the set by which open connections are reviewed.
+	variants map[variant]*policy.Effective
 }
 
 // resource is the configuration of one filter.

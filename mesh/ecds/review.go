@@ -10,8 +10,8 @@ import (
 	"github.com/chancery-project/chancery/policy"
 )
 
-// This file decides on open connections, whose reports lack some attributes. It evaluates views: copies of the policy
-// set in which each test of an unknown attribute has a fixed result. If the most permissive view denies a connection,
+// This file decides on open connections, whose reports lack some attributes. It evaluates variants: copies of the policy
+// set in which each test of an unknown attribute has a fixed result. If the most permissive variant denies a connection,
 // that is certainly forbidden. history.go handles the connections that may be.
 
 // unknowns are the attributes that a report lacks, besides headers and metadata, which none has.
@@ -32,14 +32,14 @@ func (u unknowns) hides(m policy.Match) bool {
 	return false
 }
 
-// view selects a form of a policy set for forbids.
-type view struct {
+// variant selects a form of a policy set for forbids.
+type variant struct {
 	unknowns
 	http bool // the report is about an HTTP request
 	part part
 }
 
-// part is what a view has of the policies.
+// part is what a variant has of the policies.
 type part int
 
 const (
@@ -50,7 +50,7 @@ const (
 	removedAllows      // the rules of history.removed
 )
 
-func (v view) with(p part) view {
+func (v variant) with(p part) variant {
 	v.part = p
 	return v
 }
@@ -60,12 +60,12 @@ const whyUnevaluated = undecided + "they cannot be evaluated"
 // forbids returns why an open connection or request must end, or "". It must end if the policies deny it whatever its
 // unknown attributes are, or if they have changed in a way that may deny it.
 func (p *policies) forbids(o *open) string {
-	if d := p.decide(view{unknowns: o.unknown, http: o.Request != nil}, o.Query); d.Outcome == policy.Denied {
+	if d := p.decide(variant{unknowns: o.unknown, http: o.Request != nil}, o.Query); d.Outcome == policy.Denied {
 		return reasonOf(d, o, p.effective)
 	}
 	// Clients would no longer accept this server's certificate.
 	asClient := policy.Query{Destination: o.Destination, Peer: policy.Peer{ID: o.local}}
-	if !o.local.IsZero() && p.decide(view{part: revocations}, asClient).Outcome == policy.Denied {
+	if !o.local.IsZero() && p.decide(variant{part: revocations}, asClient).Outcome == policy.Denied {
 		return "the server's identity is revoked"
 	}
 	return p.mayForbid(o)
@@ -100,14 +100,14 @@ func reasonOf(d policy.Decision, o *open, e *policy.Effective) string {
 	return fmt.Sprintf("rule %d of %s denies it", d.Rule, d.Policy)
 }
 
-// decide evaluates a query against a view, which it builds on first use. If the view cannot be built, the query is
+// decide evaluates a query against a variant, which it builds on first use. If the variant cannot be built, the query is
 // denied with whyUnevaluated.
-func (p *policies) decide(v view, q policy.Query) policy.Decision {
+func (p *policies) decide(v variant, q policy.Query) policy.Decision {
 	p.mu.Lock()
-	e, built := p.views[v]
+	e, built := p.variants[v]
 	if !built {
 		e, _ = policy.NewEffective(p.setOf(v)) // fails only at the limits of a set
-		p.views = collect.Put(p.views, v, e)
+		p.variants = collect.Put(p.variants, v, e)
 	}
 	p.mu.Unlock()
 	if e == nil {
@@ -116,8 +116,8 @@ func (p *policies) decide(v view, q policy.Query) policy.Decision {
 	return e.Decide(q)
 }
 
-// setOf builds the policy set of a view.
-func (p *policies) setOf(v view) *policy.Set {
+// setOf builds the policy set of a variant.
+func (p *policies) setOf(v variant) *policy.Set {
 	source := p.effective.Set()
 	switch v.part {
 	case certainAllows:
@@ -137,7 +137,7 @@ func emptyLike(s *policy.Set) *policy.Set {
 
 // of returns the set in which each test of an unknown attribute takes the result that allows. It lacks CUSTOM policies,
 // whose providers cannot be asked again, and DISABLE, which moves clients to plaintext but forbids none.
-func (v view) of(source *policy.Set) *policy.Set {
+func (v variant) of(source *policy.Set) *policy.Set {
 	set := emptyLike(source)
 	for _, a := range source.Authorizations {
 		decides := a.Action == policy.Allow || a.Action == policy.Deny || a.Broken != ""
@@ -172,7 +172,7 @@ var never = policy.Match{
 }
 
 // authorization returns a copy of a policy in which each test of an unknown attribute has the result unknownMatches.
-func (v view) authorization(a *policy.Authorization, unknownMatches bool) *policy.Authorization {
+func (v variant) authorization(a *policy.Authorization, unknownMatches bool) *policy.Authorization {
 	out := *a
 	out.Rules = make([]policy.Rule, len(a.Rules))
 	for i, r := range a.Rules {
@@ -183,7 +183,7 @@ func (v view) authorization(a *policy.Authorization, unknownMatches bool) *polic
 
 // rule returns a copy of a rule in which each test of an unknown attribute has the result unknownMatches. On TCP,
 // matches on requests stay: Decide treats them as Envoy does.
-func (v view) rule(r policy.Rule, unknownMatches bool) policy.Rule {
+func (v variant) rule(r policy.Rule, unknownMatches bool) policy.Rule {
 	return mapClauses(r, func(c policy.Clause) (out policy.Clause) {
 		for _, m := range c {
 			switch {
@@ -203,7 +203,7 @@ func mapClauses(r policy.Rule, clause func(policy.Clause) policy.Clause) policy.
 
 // port widens a port policy. If the request's route is unknown, the grants of all routes count. If the client's DNS
 // name is unknown, all clients are admitted.
-func (v view) port(p policy.PortPolicy) policy.PortPolicy {
+func (v variant) port(p policy.PortPolicy) policy.PortPolicy {
 	switch {
 	case v.dnsName:
 		p.Grants = []*policy.Grant{{Ref: p.Ref, Clients: policy.ClientsAll}}

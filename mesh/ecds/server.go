@@ -52,6 +52,7 @@ func New(cfg Config) (*Server, error) {
 		return nil, err
 	}
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
+	cfg.Closures = cmp.Or(cfg.Closures, new(closures.Tracker))
 	f := promauto.With(cfg.Metrics)
 	counter := func(name, help string) prometheus.Counter {
 		return f.NewCounter(prometheus.CounterOpts{Name: "chancery_agent_policy_" + name, Help: help})

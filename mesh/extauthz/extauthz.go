@@ -50,9 +50,9 @@ type Config struct {
 // Server is the ext_authz service.
 type Server struct {
 	authv3.UnimplementedAuthorizationServer
-	cfg    Config
-	ready  cache
-	checks *prometheus.CounterVec // by protocol and result
+	cfg      Config
+	prepared cache
+	checks   *prometheus.CounterVec // by protocol and result
 }
 
 // New returns the service.
@@ -140,7 +140,7 @@ func (s *Server) judge(ctx context.Context, q checkQuery) verdict {
 	if effective == nil {
 		return refused(resultUnknown, "no policies have been received yet")
 	}
-	r, err := s.ready.of(p, effective, q.service, time.Now())
+	r, err := s.prepared.of(p, effective, q.service, time.Now())
 	if err != nil {
 		return refused(resultUnknown, err.Error())
 	}

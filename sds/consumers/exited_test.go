@@ -76,7 +76,7 @@ func TestTheRunsOfAJobShareARow(t *testing.T) {
 	var id string
 	for i := range int32(300) {
 		run(Process{PID: noProcess + 1 + i}, []SVID{early, late}[i%2], 2)
-		if n := table.count(); n > maxExitedRows+1 {
+		if n := table.rows.count(); n > maxExitedRows+1 {
 			t.Fatalf("%d rows after %d runs", n, i+1)
 		}
 		details := table.State(3).Details
@@ -98,8 +98,8 @@ func TestTheRunsOfAJobShareARow(t *testing.T) {
 	if s := next.State(3); s.Consumers != 151 || s.Generation != 2 {
 		t.Errorf("after the first SVID's expiry and a restart, they are %+v", s)
 	}
-	if next.ReleasePod("uid"); next.count() != 0 {
-		t.Errorf("%d rows outlast their pod", next.count())
+	if next.ReleasePod("uid"); next.rows.count() != 0 {
+		t.Errorf("%d rows outlast their pod", next.rows.count())
 	}
 }
 
@@ -122,7 +122,7 @@ func TestOnlyAProgramThatIsGoneHasExited(t *testing.T) {
 		if d := table.State(4).Details; len(d) != 3 || !d[0].Exited || d[1].Exited || d[2].Exited {
 			t.Errorf("%s: %+v", when, d)
 		}
-		table.gather()
+		table.rows.gather()
 	}
 }
 

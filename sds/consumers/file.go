@@ -38,8 +38,8 @@ type content struct {
 func Open(c Config) (*Table, error) {
 	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
 	t := &Table{
-		file: c.File, logger: c.Logger, boot: bootID(), opened: time.Now(), live: map[Process]*consumer{},
-		roots: map[string][][]byte{}, followers: map[string]follower{},
+		file: c.File, logger: c.Logger, opened: time.Now(), rows: newRowSet(bootID()),
+		writers: writersFile{path: c.File + ".writers", logger: c.Logger},
 	}
 	var err error
 	t.lock, err = hold(c.File + ".lock")
@@ -51,12 +51,11 @@ func Open(c Config) (*Table, error) {
 		err = t.load(data)
 	}
 	if err == nil {
-		t.loadWriters()
+		t.followers.byKey = t.writers.load(t.rows.withSVIDs())
 		t.prune(t.now())
 		return t, nil
 	}
-	t.live = map[Process]*consumer{}
-	t.gone = nil
+	t.rows = newRowSet(t.rows.boot)
 	if _, err := rand.Read(t.id[:]); err != nil {
 		return nil, err
 	}
@@ -71,7 +70,7 @@ func Open(c Config) (*Table, error) {
 			"file", c.File, "agent", fmt.Sprintf("%x", t.id), "reason", err.Error())
 	}
 	t.mu.Lock()
-	b := t.join()
+	b := t.scheduleWrite()
 	t.mu.Unlock()
 	<-b.done
 	if b.err != nil && !durable.Faulty(b.err) {
@@ -117,22 +116,16 @@ func (t *Table) load(data []byte) error {
 		for j := range r.SVIDs {
 			r.SVIDs[j].expiry = t.now().up + time.Until(r.SVIDs[j].NotAfter)
 		}
-		one := &consumer{row: *r, streams: map[*Stream]struct{}{}}
-		switch p := r.process(); {
-		case r.Boot == "" || r.Boot != t.boot:
-			t.gone = append(t.gone, one)
-		case t.live[p] != nil:
+		if !t.rows.restore(*r) {
 			return fmt.Errorf("row %d duplicates the process of an earlier row", i)
-		default:
-			t.live[p] = one
 		}
 	}
 	return nil
 }
 
-// join schedules a write unless one is pending, and returns it. It will include everything now in the table. mu is
-// held.
-func (t *Table) join() *batch {
+// scheduleWrite schedules a write unless one is pending, and returns it. It will include everything now in the table.
+// mu is held.
+func (t *Table) scheduleWrite() *batch {
 	if t.next == nil {
 		t.next = &batch{done: make(chan struct{})}
 	}
@@ -151,15 +144,16 @@ func (t *Table) write() {
 		b := t.next
 		t.next = nil
 		data, err := t.encode()
-		entered := t.entered
-		writers := t.encodeWriters()
+		entered := t.progress.entered
+		writers := encodeWriters(t.rows.withSVIDs(), t.followers.byKey)
 		t.dirty = false
+		t.followers.dirty = false
 		t.mu.Unlock()
 		if err == nil {
 			err = durable.Bounded(t.file, func() error { return durable.Replace(t.file, data, 0o600) })
 		}
 		if err == nil {
-			t.saveWriters(writers)
+			t.writers.save(writers)
 		}
 		t.mu.Lock()
 		if err != nil && !t.failing {
@@ -181,7 +175,7 @@ func (t *Table) write() {
 // encode returns the file's content. mu is held.
 func (t *Table) encode() ([]byte, error) {
 	c := content{Format: format, Agent: t.id[:], Rows: []row{}}
-	for _, one := range t.rows() {
+	for _, one := range t.rows.withSVIDs() {
 		c.Rows = append(c.Rows, one.row)
 	}
 	data, err := json.Marshal(&c)
@@ -199,4 +193,10 @@ func bootID() string {
 		return ""
 	}
 	return strings.TrimSpace(string(data))
+}
+
+// batch is a write that callers wait for.
+type batch struct {
+	done chan struct{}
+	err  error // valid once done is closed
 }

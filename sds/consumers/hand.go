@@ -41,19 +41,19 @@ func (s *Stream) Hand(ctx context.Context, svids []SVID) (err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	defer func() { s.withheld = err }()
-	before := t.entered
+	before := t.progress.entered
 	last, err := t.enter(s.of, svids)
-	if err != nil || t.covers(last) || t.await(ctx, last, t.join().done, writeTime) {
+	if err != nil || t.progress.covers(last) || t.await(ctx, last, t.scheduleWrite().done, writeTime) {
 		return err
 	}
-	if t.standIn == nil {
-		t.standIn = make([]byte, len(t.id))
-		rand.Read(t.standIn)
+	if t.progress.standIn == nil {
+		t.progress.standIn = make([]byte, len(t.id))
+		rand.Read(t.progress.standIn)
 	}
-	t.asked = t.entered
+	t.progress.asked = t.progress.entered
 	t.signal()
 	firstTry := last > before // a retry must not keep holding up the stream's roots
-	if firstTry && t.reported && t.await(ctx, last, nil, journalTime) {
+	if firstTry && t.progress.reported && t.await(ctx, last, nil, journalTime) {
 		return nil
 	}
 	return fmt.Errorf("the consumer table %s cannot be written, and no server has recorded the SVID instead", t.file)
@@ -63,8 +63,8 @@ func (s *Stream) Hand(ctx context.Context, svids []SVID) (err error) {
 func (t *Table) await(ctx context.Context, number uint64, done <-chan struct{}, limit time.Duration) bool {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	for !t.covers(number) && ctx.Err() == nil {
-		advanced := t.advanced.Next()
+	for !t.progress.covers(number) && ctx.Err() == nil {
+		advanced := t.progress.advanced.Next()
 		t.mu.Unlock()
 		select {
 		case <-advanced:
@@ -74,17 +74,17 @@ func (t *Table) await(ctx context.Context, number uint64, done <-chan struct{}, 
 		}
 		t.mu.Lock()
 	}
-	return t.covers(number)
+	return t.progress.covers(number)
 }
 
 // setStored records a successful write. mu is held.
 func (t *Table) setStored(number uint64) {
-	if t.asked > t.stored {
+	if t.progress.asked > t.progress.stored {
 		t.signal()
 	}
 	t.saved = time.Now()
-	t.stored = number
-	t.advanced.Notify()
+	t.progress.stored = number
+	t.progress.advanced.Notify()
 }
 
 // Unrecorded returns the stand-in's ID, and the highest number that a server must journal, or 0 if the file has them
@@ -92,17 +92,51 @@ func (t *Table) setStored(number uint64) {
 func (t *Table) Unrecorded() (standIn []byte, number uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.reported = true
-	if t.asked > t.stored {
-		number = t.asked
+	t.progress.reported = true
+	if t.progress.asked > t.progress.stored {
+		number = t.progress.asked
 	}
-	return t.standIn, number
+	return t.progress.standIn, number
 }
 
 // Journaled records that a server has taken over the report with a number from Unrecorded.
 func (t *Table) Journaled(number uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.journaled = max(t.journaled, min(number, t.asked))
-	t.advanced.Notify()
+	t.progress.journaled = max(t.progress.journaled, min(number, t.progress.asked))
+	t.progress.advanced.Notify()
+}
+
+// enter adds new SVIDs to a row, and returns the highest number among all the given ones. mu is held.
+func (t *Table) enter(c *consumer, svids []SVID) (last uint64, _ error) {
+	if len(svids) > 0 && len(c.SVIDs) == 0 && t.rows.count() >= maxConsumers {
+		return 0, fmt.Errorf("consumer table %s is full (%d rows)", t.file, maxConsumers)
+	}
+	if len(svids) > 0 {
+		c.path = svids[0].Path
+	}
+	for _, v := range svids {
+		if i := c.find(v.Name, v.Version); i >= 0 {
+			last = max(last, c.SVIDs[i].number)
+			continue
+		}
+		h := handed{
+			Name: v.Name, Version: v.Version, Issuer: hexBytes(v.Issuer), Serial: v.Serial, NotAfter: v.NotAfter.UTC(),
+		}
+		h.expiry = t.now().up + time.Until(v.NotAfter)
+		h.lifetime = v.Lifetime
+		if err := h.check(); err != nil {
+			return 0, fmt.Errorf("consumer table: %w", err)
+		}
+		if len(c.SVIDs) >= maxSVIDs && !c.shrink() {
+			return 0, fmt.Errorf("consumer table: %s has reached the limit of %d SVIDs from different issuers",
+				c.name(), maxSVIDs)
+		}
+		t.progress.entered++
+		h.number = t.progress.entered
+		last = h.number
+		c.SVIDs = append(c.SVIDs, h)
+		t.signal()
+	}
+	return last, nil
 }

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/chancery-project/chancery/health/delivered"
 	"github.com/chancery-project/chancery/internal/collect"
 )
 
@@ -37,7 +38,7 @@ func (t *Table) Consumers(podUID string) (all []Consumer) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	now := t.now()
-	rows := slices.AppendSeq(slices.Clone(t.gone), maps.Values(t.live))
+	rows := slices.AppendSeq(slices.Clone(t.rows.gone), maps.Values(t.rows.live))
 	for _, c := range rows {
 		if c.PodUID != podUID {
 			continue
@@ -69,5 +70,12 @@ func (t *Table) Consumers(podUID string) (all []Consumer) {
 func (t *Table) Usage() (used, limit int64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return int64(t.count()), maxConsumers
+	return int64(t.rows.count()), maxConsumers
+}
+
+// Workloads returns the workloads as of the last calls of Lacks, and counts the directories whose writer has left.
+func (t *Table) Workloads() (all []delivered.Workload, unobserved int) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.followers.workloads(&t.rows)
 }

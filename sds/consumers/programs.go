@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/api/delivery"
-	"github.com/chancery-project/chancery/api/syncwire"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust/tlsprobe"
 )
@@ -38,8 +37,7 @@ func (s *Stream) Feeds(r *delivery.AcknowledgeRequest) {
 	p.Probes = strings.Join(probes, ",")
 	if c.dir.program != p {
 		c.dir.program = p
-		t.dirty = true
-		t.signal()
+		t.modified()
 	}
 }
 
@@ -61,7 +59,7 @@ type Failing struct {
 func (t *Table) Programs() (declared []Listeners, failing []Failing) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	for _, c := range t.rows() {
+	for _, c := range t.rows.withSVIDs() {
 		if c.dir.Probes != "" {
 			declared = append(declared, Listeners{c.PodUID, c.dir.Identity, c.dir.Probes})
 		}
@@ -79,7 +77,7 @@ func (t *Table) Programs() (declared []Listeners, failing []Failing) {
 func (t *Table) Serves(podUID, path string) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	for _, c := range t.live {
+	for _, c := range t.rows.live {
 		for s := range c.streams {
 			for name := range s.seen.SVIDs {
 				byDefault := !strings.Contains(name, "spiffe://")
@@ -98,38 +96,46 @@ func (t *Table) Serves(podUID, path string) bool {
 func (t *Table) SetProbed(probed map[Listeners]string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.probed = probed
+	t.probes = probed
 	t.signal()
-}
-
-// assurance returns what shows that a consumer uses the roots that it was sent. mu is held.
-func (t *Table) assurance(c *consumer) string {
-	// Use the result of the writer's own probes. A consumer that names no identity for its files may have probes from
-	// its registration or pod.
-	unproven, probed := t.probed[Listeners{c.PodUID, c.dir.Identity, c.dir.Probes}]
-	for i := 0; c.dir.Identity == "" && !probed && i < len(c.SVIDs); i++ {
-		unproven, probed = t.probed[Listeners{c.PodUID, pathOf(c.SVIDs[i].Name), ""}]
-	}
-	failsProbe, _ := syncwire.OldRoots(unproven)
-	_, unread := syncwire.OldRoots(c.dir.Unconfirmed)
-	switch {
-	case unread && !failsProbe: // a probe tests only the program's listener
-		return syncwire.Delivered + ": " + c.dir.Unconfirmed
-	case probed && unproven == "":
-		return syncwire.ProvenWithControl
-	case probed: // whoever declared the probe doubts the acknowledgment
-		return syncwire.Delivered + ": " + text.Clip(unproven, maxMessage)
-	case c.usesSDS():
-		return syncwire.AcknowledgedByProxy
-	case c.dir.Identity != "" && c.dir.Unconfirmed == "":
-		return syncwire.Acknowledged
-	case c.dir.Unconfirmed != "":
-		return syncwire.Delivered + ": " + c.dir.Unconfirmed
-	}
-	return syncwire.Delivered
 }
 
 // usesSDS reports whether the consumer has an SVID that it got over SDS.
 func (r *row) usesSDS() bool {
 	return slices.ContainsFunc(r.SVIDs, func(h handed) bool { return !strings.HasPrefix(h.Name, workloadAPI) })
+}
+
+// CRLGaps returns the connected writers whose program has been reading a crl.pem with a gap for at least grace. Message
+// names the CAs that the file lacks.
+func (t *Table) CRLGaps(grace time.Duration) (all []Failing) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, c := range t.rows.live {
+		if g := c.crlGap; g.cas != "" && len(c.streams) > 0 && time.Since(g.since) >= grace {
+			all = append(all, Failing{Name: c.name(), Pod: c.Pod, Message: g.cas, Writer: true})
+		}
+	}
+	return all
+}
+
+// InFiles returns the identities that writers have put into files. The keys have no Probes.
+func (t *Table) InFiles() map[Listeners]bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	all := map[Listeners]bool{}
+	for _, c := range t.rows.withSVIDs() {
+		if c.dir.Path != "" && c.dir.Identity != "" {
+			all[Listeners{PodUID: c.PodUID, Path: c.dir.Identity}] = true
+		}
+	}
+	return all
+}
+
+// Reloading records that a writer has written its files, and may take this long to reload its program.
+func (t *Table) Reloading(p Process, timeout time.Duration) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if c := t.rows.live[p]; c != nil {
+		c.reloading = time.Now().Add(timeout + settleTime)
+	}
 }

@@ -93,7 +93,7 @@ func TestEveryEndOfEveryProcess(t *testing.T) {
 			s.Leave()
 			end.happen(table)
 			table.mu.Lock()
-			written := table.join()
+			written := table.scheduleWrite()
 			table.mu.Unlock()
 			<-written.done
 			switch table, _ = table.again(t); name {
@@ -124,7 +124,7 @@ func TestRevokedSVIDOfAConnectedProcess(t *testing.T) {
 }
 
 func bootedEarlier(t *Table, boot string) {
-	for _, c := range t.live {
+	for _, c := range t.rows.live {
 		c.Boot = boot
 	}
 }

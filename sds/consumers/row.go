@@ -6,6 +6,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"hash/fnv"
 	"slices"
 	"strings"
 	"time"
@@ -208,4 +209,30 @@ func (h *handed) check() error {
 		return errors.New("SVID has no expiry time")
 	}
 	return nil
+}
+
+// shrink drops the oldest SVID that another from the same issuer outlives. Only each issuer's last expiry matters.
+func (r *row) shrink() bool {
+	for i, v := range r.SVIDs {
+		outlived := func(o handed) bool {
+			return o.Version != v.Version && o.Issuer.equal(v.Issuer) && !o.NotAfter.Before(v.NotAfter)
+		}
+		if slices.ContainsFunc(r.SVIDs[i+1:], outlived) {
+			r.SVIDs = slices.Delete(r.SVIDs, i, i+1)
+			return true
+		}
+	}
+	return false
+}
+
+// process returns the row's key in the table. For a broker, it mixes a hash of the workload into Start, so that each
+// workload has its own key.
+func (r *row) process() Process {
+	p := Process{r.UID, r.PID, r.Start}
+	if r.For != "" {
+		h := fnv.New64a()
+		h.Write([]byte(r.For))
+		p.Start ^= h.Sum64()
+	}
+	return p
 }

@@ -70,9 +70,9 @@ func (t *Table) State(newest uint64) State {
 	now := t.now()
 	s := State{Agent: t.id}
 	held := map[string]*Held{}
-	for _, c := range t.rows() {
+	for _, c := range t.rows.withSVIDs() {
 		n := max(c.Count, 1)
-		issuers, until := t.inUse(c, now)
+		issuers, until := t.roots.inUse(c, now)
 		if until.IsZero() {
 			continue
 		}
@@ -84,11 +84,12 @@ func (t *Table) State(newest uint64) State {
 		s.Until = clock.Later(s.Until, until)
 		d := Detail{
 			Name: c.name(), Pod: c.Pod, Generation: generation, Connected: len(c.streams) > 0, Verifier: c.verifier,
-			ID: pathKey(c.writerKey(), c.For), Workload: c.workload(), Exited: t.hasExited(c), Until: until, count: n,
+			ID: pathKey(c.writerKey(), c.For), Workload: c.workload(), Exited: t.rows.hasExited(c), Until: until,
+			count: n,
 		}
 		d.leftover = !d.Connected && c.dir.Path != "" && !c.dir.Volume
 		d.OneDomain = d.Connected && slices.ContainsFunc(c.Contexts, trusts.namesDomain)
-		d.Narrowed = d.OneDomain && t.bundle != nil && len(t.bundle.Roots()) < len(t.bundle.All())
+		d.Narrowed = d.OneDomain && t.roots.migrating()
 		for _, key := range slices.Sorted(maps.Keys(issuers)) {
 			addHolders(held, key, issuers[key], n, c.Pod)
 			d.Issuers = append(d.Issuers, []byte(key))
@@ -99,7 +100,7 @@ func (t *Table) State(newest uint64) State {
 			reloading := d.Connected && now.wall.Before(c.reloading)
 			d.Recent = (reloading || !c.recent.IsZero()) && len(c.Rejected) == 0
 		}
-		d.Assurance = t.assurance(c)
+		d.Assurance = t.probes.assurance(c)
 		d.Files = c.dir.Path != ""
 		s.Details = append(s.Details, d)
 	}
@@ -123,36 +124,6 @@ func (t *Table) State(newest uint64) State {
 
 // namesDomain reports whether a context is in use, and is named spiffe://TRUST_DOMAIN.
 func (x trusts) namesDomain() bool { return x.stray.IsZero() && strings.HasPrefix(x.Name, "spiffe://") }
-
-// rows returns the consumers that have SVIDs. mu is held.
-func (t *Table) rows() []*consumer {
-	out := slices.Clone(t.gone)
-	for _, c := range t.live {
-		if len(c.SVIDs) > 0 {
-			out = append(out, c)
-		}
-	}
-	return out
-}
-
-// inUse returns the last expiry of the SVIDs that a consumer may present, by issuer and overall. A connected consumer
-// whose SVIDs are all rejected still has an overall expiry: it may get a new SVID at any time, so it needs the roots. mu
-// is held.
-func (t *Table) inUse(c *consumer, now moment) (issuers map[string]time.Time, until time.Time) {
-	issuers = map[string]time.Time{}
-	for i := range c.SVIDs {
-		h := &c.SVIDs[i]
-		rejected := t.rejected(c, h)
-		if h.expired(now) || (rejected && len(c.streams) == 0) {
-			continue
-		}
-		until = clock.Later(until, h.NotAfter)
-		if key := string(h.Issuer); !rejected && h.NotAfter.After(issuers[key]) {
-			issuers[key] = h.NotAfter
-		}
-	}
-	return issuers, until
-}
 
 // addHolders adds n consumers in a pod to the holders of an issuer's SVIDs.
 func addHolders(all map[string]*Held, issuer string, until time.Time, n int, pod string) {

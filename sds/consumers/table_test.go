@@ -94,7 +94,7 @@ func TestD1SurvivesARestart(t *testing.T) {
 		t.Errorf("%d consumers; another process with the PID of one is another", n)
 	}
 	s.See(acked("default", "v1", "ROOTCA", 0)) // the new stream has not acknowledged yet, so the earlier generation still applies
-	if g := next.live[a].generation(); g != 5 {
+	if g := next.rows.live[a].generation(); g != 5 {
 		t.Errorf("generation %d after the stream came back", g)
 	}
 }
@@ -166,7 +166,7 @@ func TestD1NoSVIDIsServedThatIsNotOnDisk(t *testing.T) {
 		}
 		defer table.Close()
 		var has []string
-		if c := table.live[p]; c != nil {
+		if c := table.rows.live[p]; c != nil {
 			for _, h := range c.SVIDs {
 				has = append(has, h.Version)
 			}
@@ -229,7 +229,7 @@ func TestNoWriteOutlivesTheLock(t *testing.T) {
 			})()
 			for range 2 { // one is running, and one is pending
 				table.mu.Lock()
-				table.join()
+				table.scheduleWrite()
 				table.mu.Unlock()
 				synctest.Wait()
 			}
@@ -295,7 +295,7 @@ func TestD1KillInTheMiddle(t *testing.T) {
 		t.Errorf("after kill -9: %s", log)
 	}
 	for i := range last + 1 {
-		if table.live[Process{1, int32(i), 3}] == nil {
+		if table.rows.live[Process{1, int32(i), 3}] == nil {
 			t.Fatalf("of %d that were served the file lacks %d", last+1, i)
 		}
 	}
@@ -326,7 +326,7 @@ func TestAWriteIsShared(t *testing.T) {
 	}
 	for { // wait until all processes have joined
 		table.mu.Lock()
-		entered := table.count()
+		entered := table.rows.count()
 		table.mu.Unlock()
 		if entered == n {
 			break
@@ -336,7 +336,7 @@ func TestAWriteIsShared(t *testing.T) {
 	for {
 		table.mu.Lock()
 		all := 0
-		for _, c := range table.live {
+		for _, c := range table.rows.live {
 			all += len(c.SVIDs)
 		}
 		table.mu.Unlock()
@@ -449,7 +449,7 @@ func TestD1ManyThatCameAndWent(t *testing.T) {
 		s.Leave()
 	}
 	table.maintain(table.now(), time.Hour)
-	if n := table.count(); n != 2*5 {
+	if n := table.rows.count(); n != 2*5 {
 		t.Errorf("%d rows; want one for each user and generation", n)
 	}
 	s := table.State(9)
@@ -510,7 +510,7 @@ func FuzzLoad(f *testing.F) {
 	f.Add([]byte(`{"format":1,"agent":"000102030405060708090a0b0c0d0e0f","rows":[{"uid":0,"pid":1,"start":1,"count":1,"api":"x","svids":[{"name":"n","version":"v","issuer":"00","serial":"1","notAfter":"2026-01-01T00:00:00Z"}],"contexts":[{"name":"ROOTCA","generation":3}]}]}`))
 	f.Add([]byte(`{"format":1,"agent":"","rows":null}`))
 	f.Fuzz(func(t *testing.T, data []byte) {
-		a := &Table{live: map[Process]*consumer{}}
+		a := &Table{rows: newRowSet("")}
 		if a.load(data) != nil {
 			return
 		}
@@ -519,7 +519,7 @@ func FuzzLoad(f *testing.F) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		b := &Table{live: map[Process]*consumer{}}
+		b := &Table{rows: newRowSet("")}
 		if err := b.load(again); err != nil {
 			t.Fatalf("%s is not read again: %v", again, err)
 		}
@@ -565,7 +565,7 @@ func TestD1ARejectionStands(t *testing.T) {
 	for i := range 3 * maxRejected {
 		s.See(Observed{Rejected: map[string]string{fmt.Sprint("service:", i): strings.Repeat("no", maxMessage)}, Contexts: map[string]uint64{fmt.Sprint("service:", i): 0}})
 	}
-	if n := len(next.live[p].Rejected); n > maxRejected+1 {
+	if n := len(next.rows.live[p].Rejected); n > maxRejected+1 {
 		t.Errorf("%d rejections are kept", n)
 	}
 	is(next, 0, "rejected service:")

@@ -80,7 +80,7 @@ func (s *Stream) holding(v SVID, before map[string]lack) holding {
 	now := time.Now()
 	ackedVersion, sent := s.seen.SVIDs[v.Name]
 	at := c.find(v.Name, v.Version)
-	handed := at >= 0 && s.table.covers(c.SVIDs[at].number)
+	handed := at >= 0 && s.table.progress.covers(c.SVIDs[at].number)
 	neverAcknowledges := sent && ackedVersion == ""
 	rejects := len(s.seen.Rejected) > 0
 	reloading := now.Before(c.reloading) && !rejects
@@ -132,13 +132,4 @@ func (c *consumer) lastDelivered(v SVID, version string) SVID {
 		}
 	}
 	return SVID{Path: v.Path}
-}
-
-// Reloading records that a writer has written its files, and may take this long to reload its program.
-func (t *Table) Reloading(p Process, timeout time.Duration) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if c := t.live[p]; c != nil {
-		c.reloading = time.Now().Add(timeout + settleTime)
-	}
 }

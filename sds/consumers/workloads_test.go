@@ -109,7 +109,7 @@ func TestAFollowerEndsWhenItIsGoneOrBack(t *testing.T) {
 	}{
 		"its process exits": {Process{1000, 1 << 30, 1}, asIs, func(*testing.T, *Table) {}, nil},
 		"its pod ends":      {running, asVolume, func(_ *testing.T, table *Table) { table.ReleasePod("uid") }, nil},
-		"its node reboots":  {running, asVolume, func(_ *testing.T, table *Table) { table.boot = "another" }, nil},
+		"its node reboots":  {running, asVolume, func(_ *testing.T, table *Table) { table.rows.boot = "another" }, nil},
 		"it needs no SVID any more": {running, asIs, func(_ *testing.T, table *Table) {
 			table.Join(running, "", "test").Lacks(nil)
 			time.Sleep(2 * minLack)

@@ -1,14 +1,9 @@
 package consumers
 
 import (
-	"bytes"
 	"crypto/sha256"
 	"encoding/hex"
-	"encoding/json"
-	"errors"
 	"fmt"
-	"io/fs"
-	"maps"
 	"os"
 	"path"
 	"slices"
@@ -16,8 +11,6 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/api/delivery"
-	"github.com/chancery-project/chancery/internal/durable"
-	"github.com/chancery-project/chancery/internal/sys"
 	"github.com/chancery-project/chancery/internal/text"
 )
 
@@ -94,8 +87,7 @@ func (s *Stream) WritesTo(d delivery.Directory) {
 	dir.ByCgroup = pathKey(string(cgroup), d.Path)
 	if s.of.dir != dir {
 		s.of.dir = dir
-		t.dirty = true
-		t.signal()
+		t.modified()
 	}
 }
 
@@ -110,7 +102,6 @@ func (s *Stream) Wrote() {
 		return
 	}
 	writer.replaced = time.Time{}
-	before := t.count()
 	release := func(c *consumer) bool {
 		if !writer.replaces(c) {
 			return false
@@ -118,11 +109,8 @@ func (s *Stream) Wrote() {
 		c.replaced = time.Now() // see Leave
 		return len(c.streams) == 0
 	}
-	t.gone = slices.DeleteFunc(t.gone, release)
-	maps.DeleteFunc(t.live, func(_ Process, c *consumer) bool { return release(c) })
-	if t.count() != before {
-		t.dirty = true
-		t.signal()
+	if t.rows.remove(release) {
+		t.modified()
 	}
 }
 
@@ -150,83 +138,4 @@ func pathOf(name string) string {
 // wasReplaced reports whether another writer took over the directory just before this one's stream closed.
 func (c *consumer) wasReplaced() bool {
 	return !c.replaced.IsZero() && time.Since(c.replaced) < closeTime
-}
-
-// The directories have a file of their own, so that the table, which is decoded strictly, keeps its format. If that
-// file is lost, rotations wait longer for writers, and Java programs and followers are unknown until they reconnect.
-
-// writerEntry is one consumer or follower in the writers' file. Only a writer has a directory.
-type writerEntry struct {
-	directory
-	Verifier string   `json:"verifier,omitempty"`
-	Follower follower `json:"follower,omitzero"`
-}
-
-func (t *Table) writersFile() string { return t.file + ".writers" }
-
-// writerKey names a row in the writers' file.
-func (r *row) writerKey() string { return fmt.Sprintf("%s/%d/%d/%d", r.Boot, r.UID, r.PID, r.Start) }
-
-// encodeWriters returns the content of the writers' file, or nil if it has no entries. mu is held.
-func (t *Table) encodeWriters() []byte {
-	all := map[string]writerEntry{}
-	for _, c := range t.rows() {
-		if verifier := c.storedVerifier(); c.dir.Path != "" || verifier != "" {
-			all[c.writerKey()] = writerEntry{directory: c.dir, Verifier: verifier}
-		}
-	}
-	for key, f := range t.followers {
-		all[key] = writerEntry{Follower: f}
-	}
-	if len(all) == 0 {
-		return nil
-	}
-	data, _ := json.Marshal(all) // only strings
-	return data
-}
-
-// saveWriters stores the result of encodeWriters if it has changed. Only one write runs at a time.
-func (t *Table) saveWriters(data []byte) {
-	if bytes.Equal(data, t.savedWriters) {
-		return
-	}
-	err := durable.Bounded(t.writersFile(), func() error {
-		if data != nil {
-			return durable.Replace(t.writersFile(), data, 0o600)
-		}
-		return sys.IgnoreMissing(durable.RemoveFile(t.writersFile()))
-	})
-	if err != nil {
-		t.logger.Warn("cannot store the directories of file writers; after a restart, rotations wait for replaced ones",
-			"file", t.writersFile(), "reason", err.Error())
-		t.savedWriters = []byte("unknown") // the change may yet succeed
-		return
-	}
-	t.savedWriters = data
-}
-
-// loadWriters gives the loaded rows their directories and programs.
-func (t *Table) loadWriters() {
-	var all map[string]writerEntry
-	data, err := readFile(t.writersFile())
-	if err == nil {
-		err = json.Unmarshal(data, &all)
-	}
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		t.logger.Warn("cannot read the directories of file writers; rotations wait until their SVIDs expire",
-			"file", t.writersFile(), "reason", err.Error())
-		return
-	}
-	t.savedWriters = data
-	for key, entry := range all {
-		if entry.Follower.Boot != "" {
-			t.followers[key] = entry.Follower
-		}
-	}
-	for _, c := range t.rows() {
-		entry := all[c.writerKey()]
-		c.verifier = entry.Verifier
-		c.dir = entry.directory
-		c.dir.Path = shownPath(c.dir.Path)
-	}
 }

@@ -103,7 +103,7 @@ func TestADamagedFileOfWritersLosesNoConsumer(t *testing.T) {
 	if d := table.State(1).Details[0]; len(d.Name) > 200 || !strings.Contains(d.Name, "?/tls") {
 		t.Errorf("the name is %q", d.Name)
 	}
-	if err := os.WriteFile(table.writersFile(), []byte("{"), 0o600); err != nil {
+	if err := os.WriteFile(table.writers.path, []byte("{"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	table, log := table.again(t)

@@ -48,9 +48,9 @@ func NewLimit() *Limit {
 	return &Limit{most: most, conns: map[uint32]int{}}
 }
 
-// enter counts a new connection of a user, or refuses it. A nil Limit allows all.
+// enter counts a new connection of a user, or refuses it.
 func (l *Limit) enter(uid uint32) error {
-	if l == nil || uid == 0 {
+	if uid == 0 {
 		return nil
 	}
 	l.mu.Lock()
@@ -63,7 +63,7 @@ func (l *Limit) enter(uid uint32) error {
 }
 
 func (l *Limit) leave(uid uint32) {
-	if l == nil || uid == 0 {
+	if uid == 0 {
 		return
 	}
 	l.mu.Lock()

@@ -31,9 +31,6 @@ func TestLimitCountsEachUserButRoot(t *testing.T) {
 	if len(l.conns) != 0 {
 		t.Errorf("%v is left", l.conns)
 	}
-	if err := (*Limit)(nil).enter(1); err != nil {
-		t.Errorf("no limit refused: %v", err)
-	}
 	if most := NewLimit().most; most < 1 || most > maxPerUser {
 		t.Errorf("the limit is %d", most)
 	}

@@ -84,7 +84,7 @@ func (cr Credentials) ServerHandshake(c net.Conn) (net.Conn, credentials.AuthInf
 	if p.PodUID != "" { // pods choose their own UIDs, so they are limited by pod
 		conn.pods = cr.Pods
 		err = cr.Pods.enter(conn)
-	} else {
+	} else if cr.Limit != nil {
 		conn.limit = cr.Limit
 		err = cr.Limit.enter(p.UID)
 	}
@@ -117,8 +117,8 @@ func (Credentials) OverrideServerName(string) error { return nil }
 type peerConn struct {
 	net.Conn
 	peer  Peer
-	limit *Limit
-	pods  *Pods
+	pods  *Pods  // counts a pod's connection; otherwise nil
+	limit *Limit // counts any other, unless it is nil
 	once  sync.Once
 }
 
@@ -126,8 +126,11 @@ type peerConn struct {
 func (c *peerConn) Close() error {
 	err := c.Conn.Close()
 	c.once.Do(func() {
-		c.limit.leave(c.peer.UID)
-		c.pods.leave(c)
+		if c.pods != nil {
+			c.pods.leave(c)
+		} else if c.limit != nil {
+			c.limit.leave(c.peer.UID)
+		}
 		if c.peer.PIDFD != nil {
 			err = errors.Join(err, c.peer.PIDFD.Close())
 		}

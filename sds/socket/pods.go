@@ -64,9 +64,6 @@ func (p *Pods) enter(c *peerConn) error {
 }
 
 func (p *Pods) leave(c *peerConn) {
-	if p == nil {
-		return
-	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	uid := c.peer.PodUID

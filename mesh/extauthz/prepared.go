@@ -20,7 +20,7 @@ const forgetAfter = 10 * time.Minute
 // cache holds the prepared policies of each calling process.
 type cache struct {
 	mu  sync.Mutex // guards all, and the used field of its entries
-	all map[process]*prepared
+	all map[process]*processPolicies
 }
 
 // process identifies a caller. The start time tells apart processes that have had the same PID.
@@ -29,44 +29,44 @@ type process struct {
 	start uint64
 }
 
-// prepared is one policy set of a process.
-type prepared struct {
+// processPolicies is one policy set of a process.
+type processPolicies struct {
 	of       *policy.Effective
 	used     time.Time
-	services sync.Map // the *ready for each result of ForService
+	services sync.Map // the *preparedSet for each result of ForService
 }
 
 // of returns the prepared form of a process's policies for a Service, rebuilding it when they change.
-func (c *cache) of(p socket.Peer, d *policy.Effective, service string, now time.Time) (*ready, error) {
+func (c *cache) of(p socket.Peer, d *policy.Effective, service string, now time.Time) (*preparedSet, error) {
 	services := &c.entry(process{p.PID, p.Start}, d, now).services
-	view := d.ForService(service)
-	if r, ok := services.Load(view); ok {
-		return r.(*ready), nil
+	forService := d.ForService(service)
+	if r, ok := services.Load(forService); ok {
+		return r.(*preparedSet), nil
 	}
-	r, err := newReady(view)
+	r, err := prepareSet(forService)
 	if err == nil {
-		services.Store(view, r)
+		services.Store(forService, r)
 	}
 	return r, err
 }
 
 // entry returns a process's entry for a policy set. When it creates one, it also removes the entries that are no longer
 // used.
-func (c *cache) entry(key process, d *policy.Effective, now time.Time) *prepared {
+func (c *cache) entry(key process, d *policy.Effective, now time.Time) *processPolicies {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	p := c.all[key]
 	if p == nil || p.of != d {
-		maps.DeleteFunc(c.all, func(_ process, p *prepared) bool { return now.Sub(p.used) > forgetAfter })
-		p = &prepared{of: d}
+		maps.DeleteFunc(c.all, func(_ process, p *processPolicies) bool { return now.Sub(p.used) > forgetAfter })
+		p = &processPolicies{of: d}
 		c.all = collect.Put(c.all, key, p)
 	}
 	p.used = now
 	return p
 }
 
-// ready is a policy set prepared for checks.
-type ready struct {
+// preparedSet is a policy set prepared for checks.
+type preparedSet struct {
 	set    *policy.Set
 	tokens *jwt.Verifier
 	uses   missing  // attributes that rules use
@@ -77,9 +77,9 @@ type ready struct {
 	deciders map[missing]*policy.Effective // by the attributes that a request lacks
 }
 
-// newReady prepares a policy set, and notes which of the optional attributes its rules use.
-func newReady(d *policy.Effective) (*ready, error) {
-	r := &ready{set: d.Set(), tokens: jwt.New(d.Set().Requests), deciders: map[missing]*policy.Effective{}}
+// prepareSet prepares a policy set, and notes which of the optional attributes its rules use.
+func prepareSet(d *policy.Effective) (*preparedSet, error) {
+	r := &preparedSet{set: d.Set(), tokens: jwt.New(d.Set().Requests), deciders: map[missing]*policy.Effective{}}
 	for _, a := range r.set.Authorizations {
 		for _, rule := range a.Rules {
 			for _, m := range rule.AllMatches() {
@@ -109,7 +109,7 @@ func newReady(d *policy.Effective) (*ready, error) {
 
 // others returns the policies without the CUSTOM ones that name the agent, whose answer is given by the remaining
 // policies. An invalid CUSTOM policy stays, and denies.
-func (r *ready) others() []*policy.Authorization {
+func (r *preparedSet) others() []*policy.Authorization {
 	names := map[string]bool{}
 	for _, a := range r.set.Authorizations {
 		if a.Action == policy.Custom && a.Broken == "" {
@@ -128,7 +128,7 @@ func (r *ready) others() []*policy.Authorization {
 
 // decider returns the policies to apply when the proxy did not send some attributes. Access is never widened: an ALLOW
 // rule that needs a missing attribute never matches, and other rules drop only that condition, so they match more.
-func (r *ready) decider(q *checkQuery) (*policy.Effective, error) {
+func (r *preparedSet) decider(q *checkQuery) (*policy.Effective, error) {
 	absent := q.missing
 	// A proxy sends only the metadata that its configuration lists, so missing metadata may be unset or just not sent.
 	if slices.ContainsFunc(r.meta, func(filter string) bool { return q.Peer.Metadata[filter] == nil }) {

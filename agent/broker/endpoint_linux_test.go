@@ -40,8 +40,8 @@ var domain = must(trust.ParseDomain("example.org"))
 
 func idOf(path string) trust.ID { return must(trust.ParseID(domain.URI() + path)) }
 
-// world is an endpoint on a real socket. The test's process is the broker, and its children are the workloads.
-type world struct {
+// endpoint is an endpoint on a real socket. The test's process is the broker, and its children are the workloads.
+type endpoint struct {
 	*testing.T
 	ca     *pkitest.CA
 	bundle *trust.Bundle
@@ -83,13 +83,13 @@ func (f *fake) set(v *sds.View) {
 	f.changed.Notify()
 }
 
-func (w *world) Own() *trust.Identity {
+func (w *endpoint) Own() *trust.Identity {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.own
 }
 
-func (w *world) Process(_ context.Context, p socket.Peer) (*Workload, error) {
+func (w *endpoint) Process(_ context.Context, p socket.Peer) (*Workload, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if f := w.processes[p.PID]; f != nil && int(p.UID) == os.Geteuid() {
@@ -98,7 +98,7 @@ func (w *world) Process(_ context.Context, p socket.Peer) (*Workload, error) {
 	return nil, &sds.Refused{Reason: "not_registered"}
 }
 
-func (w *world) Pod(_ context.Context, _, _, uid string) (*Workload, error) {
+func (w *endpoint) Pod(_ context.Context, _, _, uid string) (*Workload, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if f := w.pods[uid]; f != nil {
@@ -133,7 +133,7 @@ func issue(by *pkitest.CA, path string) *trust.Identity {
 	return must(trust.NewIdentity(idOf(path), must(x509.ParseCertificates(der)), key, bundle, time.Now()))
 }
 
-func (w *world) view(paths ...string) *sds.View {
+func (w *endpoint) view(paths ...string) *sds.View {
 	v := &sds.View{Bundles: []*trust.Bundle{w.bundle}, JWTKeys: tokens{}}
 	for _, path := range paths {
 		v.Identities = append(v.Identities, issue(w.ca, path))
@@ -142,11 +142,11 @@ func (w *world) view(paths ...string) *sds.View {
 	return v
 }
 
-func newWorld(t *testing.T) *world {
+func newEndpoint(t *testing.T) *endpoint {
 	t.Parallel()
 	dir := must(os.MkdirTemp("", "broker")) // short enough for a socket
 	t.Cleanup(func() { os.RemoveAll(dir) })
-	w := &world{T: t, ca: pkitest.New(t, "root", nil), socket: filepath.Join(dir, "s"), pods: map[string]*fake{}}
+	w := &endpoint{T: t, ca: pkitest.New(t, "root", nil), socket: filepath.Join(dir, "s"), pods: map[string]*fake{}}
 	w.own = issue(w.ca, "/agent")
 	w.bundle = w.own.Bundle
 	w.self = &fake{view: w.view("/proxy")}
@@ -180,7 +180,7 @@ func newWorld(t *testing.T) *world {
 }
 
 // dial connects with an SVID, which may be nil, and verifies the agent's.
-func (w *world) dial(as *trust.Identity, change ...func(*tls.Config)) *grpc.ClientConn {
+func (w *endpoint) dial(as *trust.Identity, change ...func(*tls.Config)) *grpc.ClientConn {
 	config := trust.ClientTLS(idOf("/agent"), trust.Only(w.bundle), func() *trust.Identity { return as })
 	for _, f := range change {
 		f(config)
@@ -201,7 +201,7 @@ func byPID(pid int) *brokerpb.WorkloadReference {
 var pods = &brokerpb.KubernetesObjectType{Plural: "pods", Group: "core"}
 
 // process starts a workload. Without paths it has no identity.
-func (w *world) process(paths ...string) (*os.Process, *fake) {
+func (w *endpoint) process(paths ...string) (*os.Process, *fake) {
 	cmd := exec.Command("sleep", "600")
 	if err := cmd.Start(); err != nil {
 		w.Fatal(err)
@@ -216,7 +216,7 @@ func (w *world) process(paths ...string) (*os.Process, *fake) {
 	return cmd.Process, f
 }
 
-func (w *world) pod(uid string, paths ...string) (*brokerpb.WorkloadReference, *fake) {
+func (w *endpoint) pod(uid string, paths ...string) (*brokerpb.WorkloadReference, *fake) {
 	f := &fake{view: w.view(paths...), gone: make(chan struct{})}
 	f.view.Pod = &sds.Pod{Name: "shop" + paths[0]}
 	w.mu.Lock()
@@ -225,7 +225,7 @@ func (w *world) pod(uid string, paths ...string) (*brokerpb.WorkloadReference, *
 	return reference(&brokerpb.KubernetesObjectReference{Type: pods, Uid: uid}), f
 }
 
-func (w *world) svids(ref *brokerpb.WorkloadReference) brokerpb.API_SubscribeToX509SVIDClient {
+func (w *endpoint) svids(ref *brokerpb.WorkloadReference) brokerpb.API_SubscribeToX509SVIDClient {
 	return must(w.api.SubscribeToX509SVID(w.ctx, &brokerpb.SubscribeToX509SVIDRequest{Reference: ref}))
 }
 
@@ -252,7 +252,7 @@ func open(ctx context.Context, api brokerpb.APIClient, ref *brokerpb.WorkloadRef
 }
 
 // expect checks the next result of each RPC. The reasons of the standard must have its domain.
-func (w *world) expect(what string, calls []func() error, code codes.Code, reason string) {
+func (w *endpoint) expect(what string, calls []func() error, code codes.Code, reason string) {
 	w.Helper()
 	for i, next := range calls {
 		st := status.Convert(next())

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/health/delivered"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/sds/socket"
 )
 
@@ -41,29 +42,33 @@ func (r *row) followerKey() string {
 	return "follower/" + r.writerKey()
 }
 
-// Workloads returns the workloads as of the last calls of Lacks, and counts the directories whose writer has left.
-func (t *Table) Workloads() (all []delivered.Workload, unobserved int) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
+// followerSet holds the followers of a table. The zero value is empty. The table's lock guards it.
+type followerSet struct {
+	byKey map[string]follower // by followerKey
+	dirty bool                // it has changed since the table was last encoded
+}
+
+// workloads returns the workloads as of the last calls of Lacks, and counts the directories whose writer has left.
+func (s *followerSet) workloads(rows *rowSet) (all []delivered.Workload, unobserved int) {
 	// A follower is lost unless the loop below finds it connected.
-	lost := maps.Clone(t.followers)
+	lost := maps.Clone(s.byKey)
 	idle := map[string]bool{} // connected, but no longer for an SVID
-	for _, c := range t.live {
+	for _, c := range rows.live {
 		if h := c.worstHolding(); h != nil {
 			delete(lost, c.followerKey())
-			all = append(all, t.connectedWorkload(c, *h)...)
+			all = append(all, s.connectedWorkload(c, *h, rows.boot)...)
 		} else if len(c.streams) > 0 && !c.dir.Volume && time.Since(c.joined) > minLack {
 			idle[c.followerKey()] = true
 		}
 	}
 	// For each follower, the delivered SVID that expires last.
 	last := map[string]SVID{}
-	for _, c := range t.rows() {
+	for _, c := range rows.withSVIDs() {
 		if len(lost) == 0 && len(c.streams) > 0 {
 			continue
 		}
 		key := c.followerKey()
-		_, follows := t.followers[key]
+		_, follows := s.byKey[key]
 		if v := c.lastDelivered(SVID{}, ""); follows && v.NotAfter.After(last[key].NotAfter) {
 			last[key] = v
 		} else if !follows && c.dir.Path != "" && len(c.streams) == 0 {
@@ -71,8 +76,8 @@ func (t *Table) Workloads() (all []delivered.Workload, unobserved int) {
 		}
 	}
 	for key, f := range lost {
-		if idle[key] || f.Boot != t.boot || socket.Exited(f.PID, f.Start) {
-			t.forgetFollower(key)
+		if idle[key] || f.Boot != rows.boot || socket.Exited(f.PID, f.Start) {
+			s.forget(key)
 		} else {
 			all = append(all, f.lost(last[key]))
 		}
@@ -80,27 +85,16 @@ func (t *Table) Workloads() (all []delivered.Workload, unobserved int) {
 	return all, unobserved
 }
 
-// worstHolding returns the worst holding among the consumer's streams, or nil if none of them is for an SVID. mu is
-// held.
-func (c *consumer) worstHolding() (worst *holding) {
-	for s := range c.streams {
-		if s.holds != nil && (worst == nil || s.holds.isWorseThan(*worst)) {
-			worst = s.holds
-		}
-	}
-	return worst
-}
-
 // connectedWorkload returns the workload of a connected consumer, or none while it waits for its first SVID. It also
-// adds the consumer to the followers, or removes it. mu is held.
-func (t *Table) connectedWorkload(c *consumer, h holding) []delivered.Workload {
+// adds the consumer to the followers, or removes it.
+func (s *followerSet) connectedWorkload(c *consumer, h holding, boot string) []delivered.Workload {
 	key := c.followerKey()
-	known, follows := t.followers[key]
+	known, follows := s.byKey[key]
 	if h.starting && !known.Failing {
 		return nil
 	}
 	f := follower{
-		Boot: t.boot, Name: c.name(), Pod: c.Pod, PodUID: c.PodUID, Path: cmp.Or(h.svid.Path, known.Path),
+		Boot: boot, Name: c.name(), Pod: c.Pod, PodUID: c.PodUID, Path: cmp.Or(h.svid.Path, known.Path),
 		Volume: c.dir.Volume, Failing: h.lacks != "" || !time.Now().Before(h.svid.NotAfter),
 	}
 	if !f.Volume && c.PID > 0 {
@@ -112,14 +106,48 @@ func (t *Table) connectedWorkload(c *consumer, h holding) []delivered.Workload {
 	stays := f.Path != "" && (follows || f.Volume || time.Since(c.joined) > settleTime)
 	switch {
 	case !stays || c.For != "" || (!reconnects && !f.Failing):
-		t.forgetFollower(key)
-	case f != known && (follows || len(t.followers) < maxConsumers):
-		t.followers[key] = f
-		t.dirty = true
+		s.forget(key)
+	case f != known && (follows || len(s.byKey) < maxConsumers):
+		s.byKey = collect.Put(s.byKey, key, f)
+		s.dirty = true
 	}
 	w := f.workload(h.svid)
 	w.Lacks = h.lacks
 	return []delivered.Workload{w}
+}
+
+// forget removes a follower, if there is one with that key.
+func (s *followerSet) forget(key string) {
+	if _, known := s.byKey[key]; known {
+		delete(s.byKey, key)
+		s.dirty = true
+	}
+}
+
+// forgetPod removes the followers of a pod.
+func (s *followerSet) forgetPod(uid string) {
+	maps.DeleteFunc(s.byKey, func(_ string, f follower) bool { return f.PodUID == uid })
+}
+
+// podsWithVolumes returns the pod UID of each volume.
+func (s *followerSet) podsWithVolumes() (uids []string) {
+	for _, f := range s.byKey {
+		if f.Volume {
+			uids = append(uids, f.PodUID)
+		}
+	}
+	return uids
+}
+
+// worstHolding returns the worst holding among the consumer's streams, or nil if none of them is for an SVID. mu is
+// held.
+func (c *consumer) worstHolding() (worst *holding) {
+	for s := range c.streams {
+		if s.holds != nil && (worst == nil || s.holds.isWorseThan(*worst)) {
+			worst = s.holds
+		}
+	}
+	return worst
 }
 
 func (f follower) workload(has SVID) delivered.Workload {
@@ -143,14 +171,6 @@ func (f follower) lost(has SVID) delivered.Workload {
 	return w
 }
 
-// forgetFollower removes a follower, if there is one with that key. mu is held.
-func (t *Table) forgetFollower(key string) {
-	if _, known := t.followers[key]; known {
-		delete(t.followers, key)
-		t.dirty = true
-	}
-}
-
 // Closed records that the client has closed the stream, or that the agent has refused to go on with it. Call it before
 // Leave, unless the agent is stopping.
 func (s *Stream) Closed() {
@@ -160,6 +180,6 @@ func (s *Stream) Closed() {
 	s.holds = nil
 	served := len(s.seen.SVIDs) > 0 || slices.ContainsFunc(c.SVIDs, func(h handed) bool { return h.number > 0 })
 	if served && !c.dir.Volume && c.worstHolding() == nil {
-		s.table.forgetFollower(c.followerKey())
+		s.table.followers.forget(c.followerKey())
 	}
 }

@@ -134,7 +134,7 @@ func (k *IdentityManager) sync(ctx context.Context) error { return k.requester.c
 
 // checkpoints returns the latest checkpoint of each issuance log, concatenated.
 func (k *IdentityManager) checkpoints() string {
-	return strings.Join(k.requester.client.Checkpoints(), "\n")
+	return strings.Join(k.requester.client.Witness.Checkpoints(), "\n")
 }
 
 // checkValidity returns nil if the manager has an identity within its validity period.

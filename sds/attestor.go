@@ -64,7 +64,8 @@ func (a *attestor) attest(ctx context.Context) (socket.Peer, Source, error) {
 	return socket.Peer{}, nil, denial
 }
 
-// attestFirst attests the caller of a unary method before its request is read. The handlers of streams do so themselves.
+// attestFirst attests the caller of a unary method before its request is read. The handlers of streams do so
+// themselves.
 func (a *attestor) attestFirst(
 	ctx context.Context, request any, info *grpc.UnaryServerInfo, next grpc.UnaryHandler,
 ) (any, error) {

@@ -10,9 +10,9 @@ import (
 	"github.com/chancery-project/chancery/policy"
 )
 
-// This file decides on open connections, whose reports lack some attributes. It evaluates variants: copies of the policy
-// set in which each test of an unknown attribute has a fixed result. If the most permissive variant denies a connection,
-// that is certainly forbidden. history.go handles the connections that may be.
+// This file decides on open connections, whose reports lack some attributes. It evaluates variants: copies of the
+// policy set in which each test of an unknown attribute has a fixed result. If the most permissive variant denies a
+// connection, that is certainly forbidden. history.go handles the connections that may be.
 
 // unknowns are the attributes that a report lacks, besides headers and metadata, which none has.
 type unknowns struct{ serverName, dnsName, path, token bool }
@@ -100,8 +100,8 @@ func reasonOf(d policy.Decision, o *open, e *policy.Effective) string {
 	return fmt.Sprintf("rule %d of %s denies it", d.Rule, d.Policy)
 }
 
-// decide evaluates a query against a variant, which it builds on first use. If the variant cannot be built, the query is
-// denied with whyUnevaluated.
+// decide evaluates a query against a variant, which it builds on first use. If the variant cannot be built, the query
+// is denied with whyUnevaluated.
 func (p *policies) decide(v variant, q policy.Query) policy.Decision {
 	p.mu.Lock()
 	e, built := p.variants[v]

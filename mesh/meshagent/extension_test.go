@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net/http"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"strings"
@@ -73,7 +74,7 @@ func TestARotationWaitsOnlyForProxiesWithTraffic(t *testing.T) {
 		if got := w.programs(nil); got != nil {
 			t.Errorf("without traffic: %v", got)
 		}
-		w.record(socket.Peer{}, handshakes.Handshake{Inbound: true, Began: time.Now()})
+		w.record(socket.Peer{}, handshakes.Handshake{Name: "db", Peer: netip.MustParseAddrPort("10.0.0.1:1"), Began: time.Now()})
 		if got := w.programs(nil); len(got) != 1 || !got[0].Stuck || !bytes.Equal(got[0].Issuer, []byte{1}) {
 			t.Errorf("with traffic: %v", got)
 		}

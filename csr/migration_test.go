@@ -48,7 +48,7 @@ func newMoving(t *testing.T, changes ...func(*world, *csr.Config)) *moving {
 	}
 	must(authority.Init(t.Context(), c, "test"))
 	m := &moving{authority: must(authority.Open(t.Context(), c)), ledger: evidence.New(evidence.Config{Lifetime: ca.DefaultTTL, MaxLifetime: ca.DefaultMaxTTL, Lineage: td})}
-	if !m.authority.TakeLease(t.Context()) {
+	if !m.authority.Election.TakeLease(t.Context()) {
 		t.Fatal("it does not drive")
 	}
 	m.world = newWorld(t, withPods, func(w *world, c *csr.Config) {

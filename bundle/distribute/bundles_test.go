@@ -91,7 +91,7 @@ func TestD6BundleKeyThatDoesNotOpen(t *testing.T) {
 	if err := a.Change(t.Context(), func(next *document.Document) error { next.State(td).BundleKey.Key[20] ^= 1; return nil }); err != nil {
 		t.Fatal(err)
 	}
-	if !a.TakeLease(t.Context()) {
+	if !a.Election.TakeLease(t.Context()) {
 		t.Fatal("nobody drives")
 	}
 	version := a.Document().Version
@@ -137,7 +137,7 @@ func TestD4TaintOfTwoKeepers(t *testing.T) {
 	if b.Refresh(t.Context()); errors.Join(signs(b)...) != nil {
 		t.Error("it cannot know yet, and signs nothing")
 	}
-	if err := b.CheckHighWaterMark(a.HighWaterMark()); err != nil {
+	if err := b.AgentMarks.Check(a.AgentMarks.Current()); err != nil {
 		t.Fatal(err)
 	}
 	for i, err := range signs(b) {

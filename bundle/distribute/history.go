@@ -34,13 +34,13 @@ func (h *history) Checkpoints() []string {
 
 // HighWaterMark returns the high-water mark, which agents present to any server so that it can detect a rollback.
 func (h *history) HighWaterMark() *chanceryv1.DocumentMark {
-	version, tainted, mac := h.config.Authority.HighWaterMark()
+	version, tainted, mac := h.config.Authority.AgentMarks.Current()
 	return &chanceryv1.DocumentMark{Version: version, Tainted: tainted, Mac: mac}
 }
 
 // CheckHighWaterMark checks a high-water mark from an agent.
 func (h *history) CheckHighWaterMark(_ context.Context, m *chanceryv1.DocumentMark) {
-	if err := h.config.Authority.CheckHighWaterMark(m.GetVersion(), m.GetTainted(), m.GetMac()); err != nil {
+	if err := h.config.Authority.AgentMarks.Check(m.GetVersion(), m.GetTainted(), m.GetMac()); err != nil {
 		h.badMarkLog.Do(func() { // an agent can send any number of these
 			h.config.Logger.Warn("agent sent an invalid high-water mark", "reason", err.Error())
 		})

@@ -163,7 +163,7 @@ func TestLeaderCrashAtEachWrite(t *testing.T) {
 							done = true // the rotation has fewer than n writes
 							return
 						}
-						if !a.k.TakeLease(t.Context()) {
+						if !a.k.Election.TakeLease(t.Context()) {
 							break // the failing write was this one
 						}
 					}
@@ -556,7 +556,7 @@ func TestKeyStoreFailureIsReportedAndRetried(t *testing.T) {
 				tries++
 			}
 			time.Sleep(time.Second)
-			if !a.k.TakeLease(t.Context()) {
+			if !a.k.Election.TakeLease(t.Context()) {
 				break // it gave up the lease
 			}
 		}

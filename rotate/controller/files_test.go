@@ -184,7 +184,7 @@ func TestD7PluggedInRootRotatesInThreeSteps(t *testing.T) {
 		// Reverted files do not reactivate the old issuer, and their server does not become the leader.
 		p.change("a", p.old, p.old.Root, p.new.Root)
 		p.advance("a", 1)
-		if a.k.TakeLease(t.Context()) {
+		if a.k.Election.TakeLease(t.Context()) {
 			t.Error("it drives by former files")
 		}
 		p.advance("b", 3)

@@ -197,7 +197,7 @@ func (w *replicaSet) makeLeader(name string) *server {
 			}
 		}
 	}
-	if !s.k.TakeLease(w.t.Context()) {
+	if !s.k.Election.TakeLease(w.t.Context()) {
 		w.t.Fatalf("%s does not drive:\n%s", name, s.log)
 	}
 	return s

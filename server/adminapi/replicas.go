@@ -83,7 +83,7 @@ func (d *Replicas) record(version uint64) time.Time {
 // grace period. Until then, and while nobody holds the lease, its severity is unknown.
 func (d *Replicas) Problems() []health.Finding {
 	a := d.config.Authority
-	holder := a.LeaseHolder()
+	holder := a.Election.LeaseHolder()
 	// Another replica leads if it holds the lease, the document names it as the leader, and its status record is not
 	// rejected.
 	leads := a.IsLeader() || slices.ContainsFunc(d.list(), func(r *chanceryv1.Replica) bool {

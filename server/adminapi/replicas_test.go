@@ -107,7 +107,7 @@ func TestMissingLeaderNamesTheHolderOfTheLease(t *testing.T) {
 		d := OpenReplicas(ReplicasConfig{Settings: new(backends.Settings), Authority: c.Authority, StatusRecords: statusrecord.Open(statusrecord.Config{Store: st})})
 		after := func(wait time.Duration) []health.Finding {
 			time.Sleep(wait)
-			c.Authority.TakeLease(t.Context())
+			c.Authority.Election.TakeLease(t.Context())
 			return d.Problems()
 		}
 		if got := d.Problems(); len(got) != 1 || !strings.Contains(got[0].Problem, `"releasing the lease"`) {

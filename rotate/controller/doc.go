@@ -2,6 +2,10 @@
 // successors, and applies the steps that package rotate/phases decides. Any replica accepts admin commands. Package
 // rotate/planner has the checks, plans and estimates.
 //
+// Manager runs the loop. In each pass, replacer follows the config, autoStarter starts a rotation that is due,
+// filesFollower follows the plugged-in files, and stepper applies the next step. Starter, Commands and Rollbacks serve
+// admins.
+//
 // Every step is written to the audit log first (invariant 10).
 //
 // # Automatic steps

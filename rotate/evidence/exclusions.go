@@ -22,9 +22,9 @@ type exclusionRules struct {
 	removed        []uint64                             // see SetRemoved
 }
 
-// WatchExclusions sets the function that reports whether an admin has excluded a consumer: its machine is
-// no longer enrolled, or its identity is revoked. Such a consumer can never renew, so waiting for it would only delay
-// its failure. It counts only while it is connected and reports that it lags. The function must not block.
+// WatchExclusions sets the function that reports whether an admin has excluded a consumer: its machine is no longer
+// enrolled, or its identity is revoked. Such a consumer can never renew, so waiting for it would only delay its
+// failure. It counts only while it is connected and reports that it lags. The function must not block.
 func (x *Exclusions) WatchExclusions(excluded func(identity string, o Origin) bool) {
 	x.mu.Lock()
 	defer x.mu.Unlock()

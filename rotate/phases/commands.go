@@ -2,12 +2,11 @@ package phases
 
 import (
 	"cmp"
-	"crypto/x509"
-	"errors"
 	"fmt"
 	"slices"
 	"time"
 
+	"github.com/chancery-project/chancery/ca/advice"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/document/wait"
 	"github.com/chancery-project/chancery/internal/text"
@@ -16,37 +15,6 @@ import (
 
 // This file has the admin commands. Each either modifies d, which the caller then stores, or returns an error and
 // leaves d unchanged.
-
-// Request describes a rotation to start.
-type Request struct {
-	Kind   document.AuthorityKind
-	Reason document.Reason
-	Actor  string
-	ID     string // 8 random bytes in hex, chosen by the caller
-	// Migrate, if set, puts the successor in another trust domain. Kind must then be KindRoot, and Reason
-	// ReasonRequested or ReasonNow.
-	Migrate *Target
-	// Partial, if set, makes a root rotation begin with these identities.
-	Partial *document.Portion
-	// Deadline is how long a rotation for a compromised key waits for lagging consumers; 0 for no limit.
-	Deadline time.Duration
-	// Root is the new root if its key is elsewhere. If it is nil, the server generates one.
-	Root *x509.Certificate
-	// Force overrides GateChain in advance.
-	Force bool
-	// Parented is set if a parent CA signs the issuers under an external root.
-	Parented bool
-	// Reverses is the ID of the migration that this one takes back. It may start while that migration is still in the
-	// phase retire.
-	Reverses string
-}
-
-// Limits on admin input.
-const (
-	maxActor     = 256
-	maxBecause   = 500
-	maxOverrides = 32
-)
 
 // Start starts a rotation.
 //
@@ -165,63 +133,6 @@ func begin(d *document.Document, td trust.Domain, q Request, now time.Time) (err
 	return nil
 }
 
-// check validates the request by itself, without the document.
-func (q Request) check() error {
-	byAdmin := q.Reason == document.ReasonRequested || q.Reason == document.ReasonNow
-	automatic := q.Reason == document.ReasonPolicy || q.Reason == document.ReasonFiles
-	mayBePartial := q.Kind == document.KindRoot && q.Migrate == nil && q.Reason != document.ReasonCompromised
-	switch {
-	case q.Kind != document.KindRoot && q.Kind != document.KindIssuer:
-		return fmt.Errorf("the kind of rotation must be %q or %q, not %.40q",
-			document.KindRoot, document.KindIssuer, q.Kind)
-	case q.ID == "":
-		return errors.New("the rotation has no ID")
-	case q.Reason == document.ReasonFiles && q.Kind != document.KindRoot:
-		return errors.New("a new plugged-in issuer under the same root needs no rotation")
-	case q.Root != nil && q.Kind != document.KindRoot && q.Reason != document.ReasonCompromised:
-		return errors.New("a rotation of the issuer keeps the root, so it takes no new root")
-	case !byAdmin && !automatic && q.Reason != document.ReasonCompromised:
-		return fmt.Errorf("unknown reason %.40q", q.Reason)
-	case q.Migrate != nil && (q.Kind != document.KindRoot || !byAdmin):
-		return errors.New(
-			"a migration must be a root rotation requested by an admin; replace a compromised key in a separate " +
-				"rotation")
-	case q.Partial != nil && !mayBePartial:
-		return errors.New("a share or namespaces apply only to a rotation of the root, and not to a compromised key")
-	case q.Deadline != 0:
-		if err := CheckDeadline(q.Reason, q.Deadline); err != nil {
-			return err
-		}
-	}
-	return checkActor(q.Actor)
-}
-
-func checkActor(actor string) error {
-	if actor == "" || len(actor) > maxActor {
-		return fmt.Errorf("the actor's name has %d bytes; it must have 1 to %d", len(actor), maxActor)
-	}
-	return nil
-}
-
-func inProgressError(r *document.Rotation) error {
-	return fmt.Errorf("%s is in progress, in phase %s; wait for it to finish, or use `%s rollback`",
-		describe(r), r.Phase, commandName(r))
-}
-
-// currentRotation validates the actor of a command, and returns the rotation in progress.
-func currentRotation(
-	d *document.Document, td trust.Domain, actor string,
-) (*document.DomainState, *document.Rotation, error) {
-	if err := checkActor(actor); err != nil {
-		return nil, nil, err
-	}
-	s := d.Of(td)
-	if s == nil || s.Rotation == nil {
-		return nil, nil, errors.New("no rotation is in progress")
-	}
-	return s, s.Rotation, nil
-}
-
 // Pause holds a rotation in its current phase. Servers and consumers keep working towards that phase's goal.
 func Pause(d *document.Document, td trust.Domain, actor string, now time.Time) error {
 	_, r, err := currentRotation(d, td, actor)
@@ -274,18 +185,6 @@ func Abort(d *document.Document, td trust.Domain, actor string, now time.Time) e
 	dropSuccessor(s)
 	s.EndRotation(document.OutcomeAborted, now)
 	return nil
-}
-
-// dropSuccessor removes a successor that has signed nothing.
-func dropSuccessor(s *document.DomainState) {
-	r := s.Rotation
-	switch {
-	case s.Authorities.Get(document.KindRoot, r.ToRoot) != nil:
-		s.DropRoot(r.ToRoot)
-	case s.Authorities.Get(document.KindIssuer, r.ToIssuer) != nil:
-		s.DropIssuer(r.ToIssuer)
-		s.Generation++ // consumers may have received its CRL as part of the current generation
-	}
 }
 
 // Rollback makes the predecessor sign again, which is safe until retire because all consumers still trust it. The
@@ -402,5 +301,57 @@ func Override(d *document.Document, td trust.Domain, o document.Override, now ti
 	o.Phase = r.Phase
 	o.Time = overrideTime(r, now)
 	r.Overrides = append(r.Overrides, o)
+	return nil
+}
+
+// Undo starts a rotation, with the given ID, back to the root that the last one removed. It does not wait for that
+// rotation's last phase, nor for an issuer rotation, because it replaces the issuer anyway.
+func Undo(d *document.Document, td trust.Domain, actor, id string, now time.Time) error {
+	if err := checkActor(actor); err != nil {
+		return err
+	}
+	if _, err := Undoable(d, td, now); err != nil {
+		return err
+	}
+	s := d.Of(td)
+	if r := s.Rotation; r != nil && !r.HasSigned() {
+		dropSuccessor(s)
+		s.EndRotation(document.OutcomeAborted, now)
+	}
+	s.EndRotation(document.OutcomeDone, now)
+	return begin(d, td, Request{Kind: document.KindRoot, Reason: document.ReasonUndo, Actor: actor, ID: id}, now)
+}
+
+// Retire removes a compromised root from the bundle without waiting for any gate. Consumers that do not have the new
+// root and a certificate under it fail until they do.
+func Retire(d *document.Document, td trust.Domain, actor, because string, now time.Time) error {
+	s, r, err := currentRotation(d, td, actor)
+	if err != nil {
+		return err
+	}
+	switch {
+	case because == "" || len(because) > maxBecause:
+		return fmt.Errorf("the reason has %d bytes; it must have 1 to %d", len(because), maxBecause)
+	case r.Reason != document.ReasonCompromised:
+		return fmt.Errorf("%s is not for a compromised key; if one is stolen, first run %s",
+			describe(r), advice.StolenRootOrIssuer)
+	case r.Phase == document.PhaseRetire:
+		return fmt.Errorf("root %s is already removed", r.FromRoot)
+	}
+	in := newPhaseInput(d, td, Evidence{}, now)
+	successor := newSuccessorGate(in)
+	if problems := successor.evaluate().Waiting; len(problems) > 0 {
+		return fmt.Errorf("root %s has no replacement: %s", r.FromRoot, problems[0])
+	}
+	if s.Authorities.Get(document.KindIssuer, r.ToIssuer) == nil { // prepare does not wait for an external root's issuer
+		return fmt.Errorf("root %s has no replacement: %s", r.FromRoot, successor.awaitedIssuer())
+	}
+	r.Overrides = append(r.Overrides, document.Override{
+		Gate: document.OverrideAll, Phase: r.Phase, Because: because, Actor: actor, Time: overrideTime(r, now),
+	})
+	step := newTransition(in)
+	step.unpause(s)
+	step.activate(s)
+	step.retire(s)
 	return nil
 }

@@ -1,20 +1,17 @@
 package phases
 
 import (
-	"errors"
-	"fmt"
 	"slices"
 	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/clock"
-	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust"
 )
 
-// This file implements the deadline of a rotation for a compromised key. After the deadline, each phase skips the gates
-// that have not passed, once its grace period is over. The rotation of a stranded cluster has a deadline too; see
-// follow_stranded.go.
+// A rotation for a compromised key may have a deadline, which deadlineRule applies. After the deadline, each phase
+// skips the gates that have not passed, once its grace period is over. The rotation of a stranded cluster has a
+// deadline too; see follow_stranded.go.
 
 // DeadlineGrace is how long each phase still waits for replicas and connected agents after a deadline. Without it, one
 // absent consumer would make the rotation skip the re-issue for all healthy ones.
@@ -27,24 +24,6 @@ var leastGrace = map[document.Phase]time.Duration{
 	document.PhaseDistribute: 10 * time.Second,
 	document.PhaseActivate:   5 * time.Second,
 	document.PhaseReissue:    15 * time.Second,
-}
-
-// stepTime allows for the leader, which reconciles once a second, to store a step.
-const stepTime = 2 * time.Second
-
-// maxDeadline rejects deadlines that are probably typos.
-const maxDeadline = 7 * 24 * time.Hour
-
-// CheckDeadline validates the deadline of a rotation with the given reason.
-func CheckDeadline(reason document.Reason, d time.Duration) error {
-	switch {
-	case reason != document.ReasonCompromised:
-		return errors.New("only a rotation with --reason compromised can have a deadline")
-	case d < time.Second || d > maxDeadline:
-		return fmt.Errorf("the deadline is %s; it must be between 1s and %s",
-			text.FlagValue(d), text.FlagValue(maxDeadline))
-	}
-	return nil
 }
 
 // SetDeadline sets or moves the deadline of a rotation for a compromised key.

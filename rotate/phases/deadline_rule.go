@@ -15,9 +15,6 @@ import (
 // reconnecting.
 const reconnectTime = 3 * time.Second
 
-// settleTime is how long a replica may take to confirm a consumer that has moved to it, and that another still lists.
-const settleTime = 15 * time.Second
-
 // deadlineRule applies a rotation's deadline to the gates of the current phase.
 type deadlineRule struct {
 	doc         *document.Document

@@ -20,11 +20,6 @@ func (f *follower) stranded() string {
 	return ""
 }
 
-// catchingUp reports whether a rotation has the deadline of a stranded cluster.
-func catchingUp(r *document.Rotation) bool {
-	return r.Reason != document.ReasonCompromised && !r.Deadline.IsZero()
-}
-
 // hurry sets the deadline of the rotation that leaves a stranded root.
 func (f *follower) hurry(root string) {
 	r := f.s.Rotation

@@ -8,15 +8,6 @@ import (
 	"github.com/chancery-project/chancery/ca/statusrecord"
 )
 
-// These gates protect workloads that could fail although they have the new roots and certificates.
-const (
-	// GateChain holds a successor under which the names in use cannot be issued, whose root is about to expire, or
-	// that would open a gap in crl.pem.
-	GateChain = "chain"
-	// GateTokens keeps a migration's old trust domain until the JWT-SVIDs with its subjects have expired.
-	GateTokens = "tokens"
-)
-
 // rotationLifetimes is how many of the longest leaf lifetimes a root rotation may take.
 const rotationLifetimes = 3
 

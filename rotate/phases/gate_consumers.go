@@ -12,6 +12,7 @@ import (
 	"github.com/chancery-project/chancery/ca/statusrecord"
 	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/trust"
 )
 
 // consumersGate decides GateConsumers. It waits for the consumers that have not reached the phase's goal.
@@ -141,4 +142,17 @@ func displayRank(l statusrecord.Laggard) int {
 		return 1
 	}
 	return 2
+}
+
+// Presents describes some of the consumers that hold a certificate of a migration's old trust domain, and counts all of
+// them. They are known only in the phases issue and reissue.
+func Presents(d *document.Document, td trust.Domain, e Evidence, now time.Time) (names []string, total uint64) {
+	in := newPhaseInput(d, td, e, now)
+	if in == nil || in.rotation.Migration == nil || len(in.goal.Leave) == 0 {
+		return nil, 0
+	}
+	reports := newPhaseReports(in)
+	behind := reports.lagging()
+	_, names = newConsumersGate(in).describeLagging(behind, reports.laggingReasons())
+	return names, uint64(len(behind))
 }

@@ -13,9 +13,6 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// reportTime is how long a connected downstream server needs to report on a new phase.
-const reportTime = 10 * time.Second
-
 // issuersGate decides GateIssuers, with which a parent waits for its downstream servers.
 type issuersGate struct {
 	key       trust.Domain

@@ -7,9 +7,6 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 )
 
-// GateParent holds a downstream server's rotation until the parent has left the same phase.
-const GateParent = "parent"
-
 const undistributed = "other clusters do not have the new issuer's CRL yet"
 
 // parentGate decides GateParent.

@@ -7,9 +7,6 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 )
 
-// GateSPIRE holds a root rotation until the workloads of a followed SPIRE deployment are ready for it.
-const GateSPIRE = "spire"
-
 // SPIRELead is how long SPIRE's agents get to fetch a changed bundle. They poll every 5 s by default.
 const SPIRELead = 15 * time.Second
 

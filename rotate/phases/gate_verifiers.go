@@ -11,10 +11,6 @@ import (
 	"github.com/chancery-project/chancery/trust/verifiers"
 )
 
-// GateVerifiers holds a rotation until every consumer is known to accept the successor's algorithms and constraints.
-// An acknowledgment does not show that: Envoy acknowledges a root that it cannot use.
-const GateVerifiers = "verifiers"
-
 // verifiersGate decides GateVerifiers.
 type verifiersGate struct {
 	state    *document.DomainState

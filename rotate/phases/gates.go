@@ -6,48 +6,10 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/ca/document/wait"
-	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust"
 )
 
 // This file lists the gates of each phase. The files gate_*.go decide them.
-
-// Gate names. The package comment explains what each protects, and Risk which can be overridden.
-const (
-	GateSuccessor  = "successor"  // the successor exists, is untainted, and is active from activate on
-	GateReplicas   = "replicas"   // every live replica has applied the document that began the phase
-	GateConsumers  = "consumers"  // every consumer has reached the phase's goal, or its certificates have expired
-	GateReaders    = "readers"    // readers that cannot acknowledge roots have had time to fetch them, or a new SVID
-	GateStragglers = "stragglers" // certificates from dead replicas have expired
-	GateWait       = "wait"       // certificates from replicas that were cut off from the store have expired
-	GateFiles      = "files"      // the old root has been removed from the plugged-in files
-	GateShare      = "share"      // an admin has moved all identities to the new trust domain
-	GateIssuers    = "issuers"    // downstream servers have completed the phase, or their issuers have expired
-	GateRestarts   = "restarts"   // pods with Linkerd proxies have restarted with the roots of the phase
-)
-
-// maxWaiting is how many lines of Gate.Waiting are kept.
-const maxWaiting = 20
-
-// Gate is a condition that must hold before a rotation leaves its phase. Have and Want are for display: the consumers
-// gate passes when the set of lagging consumers is empty, never by comparing counts.
-//
-// Within this package, a Gate without a name means that the gate does not apply.
-type Gate struct {
-	Name       string
-	Passed     bool
-	Overridden bool
-	Have, Want uint64
-	Waiting    []string  // what is missing and why; a last line counts what is not listed
-	Until      time.Time // when it passes at the latest if nothing changes; zero if unknown
-	omitted    int       // lines that were left out of Waiting
-	rejected   bool      // it waits for consumers that are known to reject the successor
-	responding bool      // it waits for a connected downstream server or sibling
-
-	waits    []wait.Wait // Waiting in structured form; see completeWaits
-	expected time.Time   // when it should pass, if it has no Until
-}
 
 // Gates returns the gates of the current phase of a trust domain's rotation, or nil if none is in progress.
 func Gates(d *document.Document, td trust.Domain, e Evidence, now time.Time) []Gate {
@@ -111,15 +73,6 @@ func gatesOf(in *phaseInput) []Gate {
 	return all
 }
 
-// timedGate returns a gate that passes at a fixed time. That time completes the sentence why.
-func timedGate(name string, now, until time.Time, why string) Gate {
-	g := Gate{Name: name, Until: until, Passed: !now.Before(until)}
-	if !g.Passed {
-		g.Waiting = []string{why + text.Time(until)}
-	}
-	return g
-}
-
 // filesGate waits for the last step of a change of plugged-in files: the removal of the old root (decision D7).
 func filesGate(in *phaseInput) Gate {
 	if in.rotation.Reason != document.ReasonFiles || in.rotation.Back {
@@ -142,4 +95,14 @@ func tokensGate(in *phaseInput) Gate {
 	}
 	return timedGate(GateTokens, in.now, r.Since.Add(ttl+clockSkew),
 		"JWT-SVIDs of "+r.Migration.From+" may be valid until ")
+}
+
+// siblingsGate returns GateSiblings, which Evidence.Siblings computes.
+func siblingsGate(in *phaseInput) Gate {
+	if in.evidence.Siblings == nil {
+		return Gate{}
+	}
+	g, responding := in.evidence.Siblings(in.state, in.now)
+	g.responding = responding
+	return g
 }

@@ -1,43 +1,15 @@
 package phases
 
 import (
-	"fmt"
 	"slices"
 	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/document/wait"
+	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust"
 )
-
-// Action is a side effect that the caller of Next must perform.
-type Action struct {
-	Make  *Make  // nil if nothing is to be created
-	Event string // for the server log and the audit log; may be empty
-}
-
-// Make requests the successor's keys and certificates. The caller adds them to the document as prepared, in one change.
-type Make struct {
-	Root  bool   // create a root and an issuer under it
-	Under string // otherwise, create an issuer under the root with this ID
-}
-
-const (
-	// clockSkew is the assumed maximum difference between clocks.
-	clockSkew = 5 * time.Second
-	// deadGrace is how long a replica that was declared dead may still consider itself live, and its last status record
-	// may still arrive.
-	deadGrace        = 30 * time.Second
-	maxSigningWindow = time.Hour
-)
-
-// signingWindow is the longest lifetime of a leaf that a replica signs without knowing the rotation's current state
-// (decision D4).
-func signingWindow(leafTTL time.Duration) time.Duration {
-	if leafTTL <= 0 {
-		return maxSigningWindow
-	}
-	return min(leafTTL, maxSigningWindow)
-}
 
 // Next advances a trust domain's rotation by at most one step, and returns the new document and the side effects to
 // perform. It never modifies d, and returns d itself if nothing changes. d.Version must be the version under which the
@@ -108,16 +80,23 @@ func allPassed(gates []Gate) bool {
 	return !slices.ContainsFunc(gates, func(g Gate) bool { return !g.Passed })
 }
 
-func newEvent(r *document.Rotation, format string, args ...any) Action {
-	return Action{Event: describe(r) + ": " + fmt.Sprintf(format, args...)}
+// skipAbsent stores the skip once it is due, and returns its event. It first lets a new phase settle, so that a
+// rotation which waits for nobody records no skip.
+func skipAbsent(in *phaseInput, s *document.DomainState, gates []Gate) []Action {
+	r := in.rotation
+	until := AbsentUntil(in.state, in.now)
+	if until.IsZero() || in.now.Before(clock.Later(until, r.Since.Add(settleTime))) || leavesAbsent(r) {
+		return nil
+	}
+	if !slices.ContainsFunc(gates, func(g Gate) bool { return !g.Passed && slices.Contains(gatesOfAbsent, g.Name) }) {
+		return nil
+	}
+	because := "the stolen key has been trusted for " + text.Duration(AbsentWait)
+	s.Rotation.Overrides = append(s.Rotation.Overrides, document.Override{
+		Gate: wait.AbsentConsumers.Gate(), Phase: r.Phase, Because: because, Actor: "policy", Time: overrideTime(r, in.now),
+	})
+	return []Action{newEvent(r, "%s; no longer waiting for %s", because, wait.AbsentConsumers)}
 }
 
-// activeAuthority returns the active authority of a kind, or nil.
-func activeAuthority(s *document.DomainState, kind document.AuthorityKind) *document.Authority {
-	for i := range s.Authorities {
-		if a := &s.Authorities[i]; a.Kind == kind && a.State == document.StateActive {
-			return a
-		}
-	}
-	return nil
-}
+// gatesOfAbsent are the gates that may wait for absent consumers.
+var gatesOfAbsent = []string{GateConsumers, GateStragglers, GateIssuers, GateVerifiers}

@@ -116,3 +116,9 @@ func recordOf(records []statusrecord.Record, replica string) *statusrecord.Recor
 	}
 	return nil
 }
+
+// OnlyAgents reports whether all workloads get their certificates through this CA's agents. Each consumer then either
+// follows a rotation at once, or is absent.
+func OnlyAgents(d *document.Document, s *document.DomainState, e Evidence, now time.Time) bool {
+	return newReplicaStatus(&phaseInput{doc: d, evidence: e, now: now}).onlyAgents(s)
+}

@@ -16,12 +16,6 @@ import (
 // other.
 var peerGates = []string{GateParent, GateSiblings}
 
-// phaseOrder lists the phases in their order.
-var phaseOrder = []document.Phase{
-	document.PhasePrepare, document.PhaseDistribute, document.PhaseIssue, document.PhaseActivate,
-	document.PhaseReissue, document.PhaseRetire,
-}
-
 // ReportOf returns the parts of a CA's report that follow from its document and evidence.
 func ReportOf(d *document.Document, td trust.Domain, e Evidence, now time.Time) document.Report {
 	out := document.Report{Domain: d.CurrentDomain(td).String()}
@@ -85,49 +79,6 @@ func (g Gate) reported() []string {
 		return []string{"gate " + g.Name}
 	}
 	return g.Waiting
-}
-
-// Outstanding returns what another CA lacks to complete a phase of a rotation to the root with the ID to, or nil if it
-// has completed the phase. leaving are the roots that the rotation removes. The report may be nil.
-func Outstanding(r *document.Report, to string, leaving []string, phase document.Phase) []string {
-	if r == nil {
-		return []string{"its server: has not reported yet"}
-	}
-	why := ""
-	if r.Failure != "" {
-		why = "; " + r.Failure
-	}
-	p := r.Progress
-	switch {
-	case p == nil && r.Signing != to:
-		return []string{fmt.Sprintf("its server: has not started to rotate to root %s%s", to, why)}
-	case p != nil && p.ToRoot != to:
-		return append([]string{fmt.Sprintf("its server: is still rotating to root %s%s", p.ToRoot, why)}, p.Waiting...)
-	case p != nil && slices.Index(phaseOrder, p.Phase) < slices.Index(phaseOrder, phase):
-		return append([]string{fmt.Sprintf("its rotation: is still in phase %s", p.Phase)}, p.Waiting...)
-	case p != nil && p.Phase == phase && len(p.Waiting) > 0:
-		return p.Waiting
-	}
-	for _, root := range leaving {
-		if phase == document.PhaseRetire && slices.Contains(r.Roots, root) {
-			return []string{fmt.Sprintf("its server: still trusts root %s", root)}
-		}
-	}
-	return nil
-}
-
-// GateSiblings extends both invariants to the other CAs under the same roots. In distribute, their consumers must have
-// the successor's root and CRL. In reissue, they must have no certificates under the old root.
-const GateSiblings = "siblings"
-
-// siblingsGate returns GateSiblings, which Evidence.Siblings computes.
-func siblingsGate(in *phaseInput) Gate {
-	if in.evidence.Siblings == nil {
-		return Gate{}
-	}
-	g, responding := in.evidence.Siblings(in.state, in.now)
-	g.responding = responding
-	return g
 }
 
 // ReportForSiblings is ReportOf with only the gates that are about consumers. Siblings need not move in step, and one

@@ -50,24 +50,6 @@ func Undoable(d *document.Document, td trust.Domain, now time.Time) (*document.U
 	return u, nil
 }
 
-// Undo starts a rotation, with the given ID, back to the root that the last one removed. It does not wait for that
-// rotation's last phase, nor for an issuer rotation, because it replaces the issuer anyway.
-func Undo(d *document.Document, td trust.Domain, actor, id string, now time.Time) error {
-	if err := checkActor(actor); err != nil {
-		return err
-	}
-	if _, err := Undoable(d, td, now); err != nil {
-		return err
-	}
-	s := d.Of(td)
-	if r := s.Rotation; r != nil && !r.HasSigned() {
-		dropSuccessor(s)
-		s.EndRotation(document.OutcomeAborted, now)
-	}
-	s.EndRotation(document.OutcomeDone, now)
-	return begin(d, td, Request{Kind: document.KindRoot, Reason: document.ReasonUndo, Actor: actor, ID: id}, now)
-}
-
 // Commit drops the root that the last rotation kept, with its keys.
 func Commit(d *document.Document, td trust.Domain) error {
 	s := d.Of(td)

@@ -2,7 +2,6 @@ package phases
 
 import (
 	"cmp"
-	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/document/wait"
@@ -60,15 +59,6 @@ func Complete(w wait.Wait) wait.Wait {
 	return w
 }
 
-// Waits returns what the gate waits for. Like Waiting, it may be only a sample.
-func (g Gate) Waits() []wait.Wait { return g.waits }
-
-// add adds a wait to the gate, both as a value and as a line of Waiting.
-func (g *Gate) add(w wait.Wait) {
-	g.waits = append(g.waits, w)
-	g.Waiting = append(g.Waiting, w.String())
-}
-
 // completeWaits completes the waits of a gate. If the gate has only the lines of Waiting, it first makes a wait from
 // each, which ends with the gate.
 func completeWaits(r *document.Rotation, g *Gate) {
@@ -82,12 +72,4 @@ func completeWaits(r *document.Rotation, g *Gate) {
 		w.Gate = g.Name
 		g.waits[i] = Complete(w)
 	}
-}
-
-// promptly returns when healthy servers have followed the phase, or zero if they should have done so long ago.
-func promptly(r *document.Rotation, now time.Time) time.Time {
-	if now.Sub(r.Since) > deadGrace {
-		return time.Time{}
-	}
-	return r.Since.Add(stepTime)
 }

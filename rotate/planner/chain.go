@@ -12,12 +12,8 @@ import (
 	"github.com/chancery-project/chancery/trust/pki"
 )
 
-const (
-	// shortRoot is the remaining lifetime below which a plan warns of a new root.
-	shortRoot = 30 * 24 * time.Hour
-	// recheckNames is how long the names in use are taken to stay the same. Gates are evaluated every second.
-	recheckNames = 5 * time.Second
-)
+// shortRoot is the remaining lifetime below which a plan warns of a new root.
+const shortRoot = 30 * 24 * time.Hour
 
 // chainCheck says what a new root or chain will break, for plans, for the start of a rotation, and for its gate chain.
 type chainCheck struct {

@@ -132,3 +132,11 @@ type Server interface {
 
 // NamesInUse calls a function with the DNS names and the common name of each registration or pod that has any.
 type NamesInUse func(func(holder string, dns []string, commonName string))
+
+// Use is something that still presents, names or allows a migration's old trust domain.
+type Use struct {
+	Kind   string // "presents", "names", "allows" or "federates"
+	Who    string
+	Detail string
+	Count  uint64 // total of this kind, if not all are listed; otherwise 0
+}

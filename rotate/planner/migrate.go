@@ -120,11 +120,3 @@ func (mg *Migrations) federationUses(doc *document.Document, from trust.Domain) 
 	}
 	return all
 }
-
-// Use is something that still presents, names or allows a migration's old trust domain.
-type Use struct {
-	Kind   string // "presents", "names", "allows" or "federates"
-	Who    string
-	Detail string
-	Count  uint64 // total of this kind, if not all are listed; otherwise 0
-}

@@ -12,6 +12,9 @@ import (
 	"github.com/chancery-project/chancery/trust/pki"
 )
 
+// recheckNames is how long the names in use are taken to stay the same. Gates are evaluated every second.
+const recheckNames = 5 * time.Second
+
 // nameCheck remembers which names the constraints of the last path exclude.
 type nameCheck struct {
 	mu      sync.Mutex

@@ -1,17 +1,60 @@
 package planner
 
 import (
-	"crypto/x509"
-	"errors"
-	"fmt"
-	"slices"
 	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/internal/clock"
-	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/rotate/phases"
 )
+
+// PlannedPhase is a phase of a Plan. Least and Most estimate its duration, and are zero if that is negligible.
+type PlannedPhase struct {
+	Phase       document.Phase
+	Does        string
+	WaitsFor    []string
+	Least, Most time.Duration
+}
+
+// propagationEstimate is how long a new document takes to reach all servers and connected agents.
+const propagationEstimate = 15 * time.Second
+
+// The estimate of a phase comes from the lifetimes of certificates in use. Some gates wait for a fixed time that can be
+// much later, as after the loss of a replica, and the estimate must not promise less than they do.
+
+// extendPhase makes the estimate of a phase that begins at since reach until.
+func extendPhase(phases []PlannedPhase, phase document.Phase, since, until time.Time) {
+	for i := range phases {
+		if p := &phases[i]; p.Phase == phase && until.After(since) {
+			p.Most = max(p.Most, until.Sub(since).Round(time.Second))
+		}
+	}
+}
+
+// extendPrepare completes the estimates of a rotation that has no gate for consumers yet.
+func extendPrepare(phases []PlannedPhase, r *document.Rotation, lost time.Time) {
+	if r.Phase != document.PhasePrepare {
+		return
+	}
+	extendPhase(phases, document.PhaseDistribute, r.Since, lost)
+	if r.Reason == document.ReasonCompromised { // the command that starts it reports a bound
+		extendPhase(phases, document.PhasePrepare, r.Since, r.Since.Add(propagationEstimate))
+	}
+}
+
+// fixedWait returns the latest fixed time that a gate waits for. The deadlines of lagging consumers are not fixed: they
+// move with each renewal, and a phase that they hold up is overdue.
+func fixedWait(gates []phases.Gate, lost time.Time) (until time.Time) {
+	for _, g := range gates {
+		at := g.Until
+		if g.Name == phases.GateConsumers {
+			at = lost
+		}
+		if !g.Passed && at.After(until) {
+			until = at
+		}
+	}
+	return until
+}
 
 // Plan describes what a rotation would do.
 type Plan struct {
@@ -20,81 +63,4 @@ type Plan struct {
 	Phases               []PlannedPhase
 	NewRoot              string   // Generate or a fingerprint; empty if the root stays
 	Breaks               []string // what the new root is certain to break
-}
-
-// Plan describes what a rotation would do and how long each phase may take, without changing anything. It returns an
-// error if the rotation is impossible.
-func (pl *Planner) Plan(q Request) (Plan, error) {
-	doc := pl.config.Authority.Document()
-	now := time.Now()
-	root, err := pl.NewRoots.knownRoot(q) // first, as in Start. It does not ask the parent, which would sign.
-	if err != nil && (!errors.Is(err, errNotOffered) || pl.config.Parent == nil) {
-		return Plan{}, err
-	}
-	p, err := pl.outliner.outline(doc, q, now)
-	if err == nil && q.Migrate != nil {
-		err = pl.Migrations.checkMigration(doc, q.Migrate)
-	}
-	if err == nil && q.Partial != nil {
-		err = new(document.Rotation).SetPortion(*q.Partial)
-	}
-	if err == nil && q.replacesRoot() {
-		err = pl.planNewRoot(&p, doc, q, root, now)
-	}
-	if err != nil {
-		return Plan{}, err
-	}
-	p.Breaks = slices.Concat(p.Breaks, pl.Migrations.breaks(q.Migrate), pl.Dependents.crossBreaks(q))
-	pl.absent.limitPhases(p.Phases, doc, q, now)
-	unknownUntil := clock.Later(pl.lifetimes.lostUntil(), phases.StragglersUntil(doc, pl.Gatherer.evidence(), now))
-	extendPhase(p.Phases, document.PhaseDistribute, now, limited(unknownUntil, pl.absent.silenceLimit(doc, q, now)))
-	p.Notes = append(p.Notes, pl.algorithms.keyTypeNotes(doc, q)...)
-	pl.algorithms.addToPlan(&p, doc, q, now)
-	for _, w := range pl.Prospects.Prospect(q).Later { // for callers that read only the notes
-		if w.Lasts == 0 {
-			p.Notes = append(p.Notes, w.Why)
-		}
-	}
-	p.Notes = append(pl.Notes.forPlan(doc, q, now), p.Notes...)
-	return p, nil
-}
-
-// planNewRoot checks the root that a request names, and describes it. root is nil if it is generated or not known yet.
-func (pl *Planner) planNewRoot(
-	p *Plan, doc *document.Document, q Request, root *x509.Certificate, now time.Time,
-) error {
-	if err := pl.Hierarchy.CheckClusters(doc, root, q.Migrate, now); err != nil {
-		return err
-	}
-	p.NewRoot = q.NewRoot.String()
-	switch {
-	case p.NewRoot == Generate:
-		location := pl.config.Authority.Generator.KeyLocation()
-		p.Notes = append(p.Notes, fmt.Sprintf("the new root gets a new key (%s)", location))
-		return nil
-	case root == nil:
-		p.Notes = append(p.Notes, fmt.Sprintf(
-			"the parent CA has not offered root %s to this server yet; the start asks it, and fails if it has "+
-				"another root", p.NewRoot))
-	default:
-		p.Notes = append(p.Notes, fmt.Sprintf("the new root is %q (%s), and expires at %s",
-			root.Subject, p.NewRoot, text.Time(root.NotAfter)))
-	}
-	p.Notes = append(p.Notes, pl.chains.notes(doc, root, now)...)
-	p.Breaks = append(pl.chains.breaks(pl.NewRoots.knownPath(root)), pl.CRLGaps.GapBreaks(root)...)
-	if doc.Of(pl.config.Domain).Hierarchy().NeedsIntermediate(now) {
-		p.Notes = append(p.Notes, "the new issuer also signs those of the downstream clusters, so it needs path length 1, "+
-			"and their chains have one more CA certificate than this CA's")
-	}
-	// The first two phases are always prepare and distribute.
-	p.Phases[0].Does = "adds the new root, whose key stays elsewhere"
-	p.Phases[0].WaitsFor = nil
-	p.Phases[1].WaitsFor = append(p.Phases[1].WaitsFor,
-		"an issuer under the new root has come from the plugged-in files, the parent CA or an import")
-	if root == nil || doc.Rotating(pl.config.Domain) != nil {
-		return nil
-	}
-	return phases.Start(doc.Clone(), pl.config.Domain, phases.Request{
-		Kind: document.KindRoot, Reason: document.ReasonRequested, Actor: "plan", ID: "plan", Root: root,
-	}, now)
 }

@@ -67,7 +67,7 @@ func (s *testCA) setCart(addresses ...string) (file string) {
 // cartAt returns shop/cart as a replica sends it to agents, or nil.
 func (s *testCA) cartAt(i int) *mesh.Destination {
 	var r mesh.Resource
-	if data, ok := s.servers[i].mesh.Resources().Get("shop/cart"); ok {
+	if data, ok := s.servers[i].mesh.Publishers.Resources().Get("shop/cart"); ok {
 		s.Check(json.Unmarshal(data, &r))
 	}
 	return r.Destination
@@ -99,7 +99,7 @@ func (s *testCA) keepsRemote(want ...string) func() error {
 			}
 			if slices.Sort(got); !slices.Equal(got, want) {
 				return fmt.Errorf("replica %d of %s has the remote endpoints %q, not %q; failures: %q", i, s.Name, got,
-					want, s.servers[i].mesh.Problems())
+					want, s.servers[i].mesh.Status.Problems())
 			}
 		}
 		return nil
@@ -207,7 +207,7 @@ func TestAForgottenClusterLosesItsGlobalServices(t *testing.T) {
 	t.Parallel()
 	inWorld(t, func(t *testing.T, w *world.World) {
 		parent, east, west := startGlobalFleet(w, 1)
-		must(parent.servers[0].downstream.Forget(t.Context(), "test", "west"))
+		must(parent.servers[0].downstream.Commands.Forget(t.Context(), "test", "west"))
 		w.Within(10*time.Second, east.hasRemote("10.100.0.1"), parent.hasRemote("10.101.0.1"))
 
 		// West still has a valid issuer and the others' pins, but they refuse it.
@@ -286,7 +286,7 @@ func TestAForgottenClustersOpenStreamEnds(t *testing.T) {
 		must(stream.Recv())
 
 		forgotten := time.Now()
-		must(parent.servers[0].downstream.Forget(t.Context(), "test", "west"))
+		must(parent.servers[0].downstream.Commands.Forget(t.Context(), "test", "west"))
 		var err error
 		for err == nil && time.Since(forgotten) < time.Minute {
 			_, err = stream.Recv()
@@ -380,7 +380,7 @@ func TestABundleKeysRotationChangesNoRemoteEndpoint(t *testing.T) {
 		_, east, west := startGlobalFleet(w, 3)
 		var changes []<-chan struct{}
 		for _, server := range slices.Concat(east.servers, west.servers) {
-			changes = append(changes, server.mesh.Resources().Changed())
+			changes = append(changes, server.mesh.Publishers.Resources().Changed())
 		}
 		old := west.pin()
 		must(west.servers[0].bundleKeys.Admin().RotateBundleKey(west.asAdmin(), new(adminv1.RotateBundleKeyRequest)))

@@ -145,7 +145,7 @@ func (s *testCA) command(c controller.Change) {
 
 // isCurrent holds if the parent knows that this server has applied everything.
 func (s *testCA) isCurrent() error {
-	all := s.parent.servers[0].downstream.List()
+	all := s.parent.servers[0].downstream.Clusters.List()
 	for _, c := range all {
 		if c.GetName() == s.cluster() && c.GetCurrent() && c.GetSigningRoot() != "" {
 			return nil
@@ -193,7 +193,7 @@ func (s *testCA) asAdmin() context.Context {
 // revoke revokes what a predicate selects, and waits as the command does.
 func (s *testCA) revoke(p *chanceryv1.Predicate) *chanceryv1.RevokeResponse {
 	s.T.Helper()
-	resp, err := s.servers[0].distributor.Revoke(s.asAdmin(),
+	resp, err := s.servers[0].distributor.Admin.Revoke(s.asAdmin(),
 		&chanceryv1.RevokeRequest{Predicate: p, Wait: durationpb.New(10 * time.Second)})
 	s.Check(err)
 	return resp

@@ -296,10 +296,10 @@ func TestARevocationReachesEveryClusterWithinTenSeconds(t *testing.T) {
 
 		t.Log("only the parent restores the identity")
 		restore := &chanceryv1.RestoreRequest{SpiffeId: id}
-		if _, err := west.servers[0].distributor.Restore(west.asAdmin(), restore); err == nil {
+		if _, err := west.servers[0].distributor.Admin.Restore(west.asAdmin(), restore); err == nil {
 			t.Error("west has restored it")
 		}
-		must(parent.servers[0].distributor.Restore(parent.asAdmin(), restore))
+		must(parent.servers[0].distributor.Admin.Restore(parent.asAdmin(), restore))
 		time.Sleep(3 * time.Second)
 		again := must(west.issueTo("bad"))
 		parent.Check(errors.Join(east.svid().Accepts(again), rejected(inWest)()))
@@ -391,13 +391,13 @@ func TestAForgottenClusterHoldsNothing(t *testing.T) {
 		must(west.issueTo("batch"))
 		parent.rotate(urgently)
 		parent.Within(30*time.Second, parent.waitsFor("cluster west"))
-		if _, err := service.Forget(t.Context(), "test", "south"); err == nil {
+		if _, err := service.Commands.Forget(t.Context(), "test", "south"); err == nil {
 			t.Error("an unknown cluster was forgotten")
 		}
-		must(service.Forget(t.Context(), "test", "west"))
+		must(service.Commands.Forget(t.Context(), "test", "west"))
 		parent.Within(time.Minute, distrust(old, parent, east), settled(parent, east))
 		west.Within(2*time.Minute, west.reports("parent.unfollowed", "downstream allow west"), west.podsWork)
-		must(service.Allow(t.Context(), "test", "west"))
+		must(service.Commands.Allow(t.Context(), "test", "west"))
 		parent.Within(2*hierarchyTTL, settled(parent, east, west), west.isCurrent)
 	})
 }
@@ -570,7 +570,7 @@ func TestTheStreamOfADownstreamServerEndsWithItsAccess(t *testing.T) {
 		connected := func(want ...string) func() error {
 			return func() error {
 				var got []string
-				for _, c := range service.List() {
+				for _, c := range service.Clusters.List() {
 					if c.GetConnected() {
 						got = append(got, c.GetName())
 					}
@@ -582,7 +582,7 @@ func TestTheStreamOfADownstreamServerEndsWithItsAccess(t *testing.T) {
 			}
 		}
 		parent.Check(connected("east", "west")())
-		must(parent.servers[0].distributor.Revoke(parent.asAdmin(), &chanceryv1.RevokeRequest{
+		must(parent.servers[0].distributor.Admin.Revoke(parent.asAdmin(), &chanceryv1.RevokeRequest{
 			Predicate: &chanceryv1.Predicate{SpiffeId: "spiffe://cluster.local/ns/chancery/sa/server"},
 		}))
 		parent.Within(5*time.Second, connected())

@@ -2,7 +2,6 @@ package distribute
 
 import (
 	"fmt"
-	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -11,8 +10,6 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/ca/keys"
-	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/spiffebundle"
 )
@@ -21,13 +18,10 @@ import (
 // the document adds, changes or removes them. If a bundle cannot be parsed, the error is recorded and there is still a
 // message to send.
 func TestD24AgentsAreSentFederatedDomains(t *testing.T) {
-	dir := t.TempDir()
-	st := must(store.CreateSQLite(t.Context(), filepath.Join(dir, "state.db")))
-	t.Cleanup(func() { st.Close() })
-	a := start(t, dir, st, must(keys.CreateSealer(filepath.Join(dir, "k"))), "a", 20_000_000)
+	a := start(newCA(t), "a")
 	stream := a.connect(t)
 	key := a.authority.Document().State(td).BundleKey.Public
-	root := must(a.source.Bundle()).Roots()[0] // any CA certificate will do
+	root := must(a.Source.Bundle()).Roots()[0] // any CA certificate will do
 	set := func(all map[string]uint64) {
 		t.Helper()
 		next := map[string]*document.FederatedDomain{}
@@ -83,10 +77,10 @@ func TestD24AgentsAreSentFederatedDomains(t *testing.T) {
 	}); err != nil {
 		t.Fatal(err)
 	}
-	a.sent.mu.Lock()
-	m := a.federation()
-	failure := a.sent.federation.lastError
-	a.sent.mu.Unlock()
+	a.sender.mu.Lock()
+	m := a.sender.federation.current()
+	failure := a.sender.federation.lastError
+	a.sender.mu.Unlock()
 	if m == nil || failure == "" {
 		t.Errorf("of a bundle that cannot be read it says %q", failure)
 	}

@@ -17,7 +17,7 @@ import (
 )
 
 // retire activates a second issuer. The first is retired, but still signs its CRL.
-func (w *world) retire() (_ *world, first, second string) {
+func (w *singleServer) retire() (_ *singleServer, first, second string) {
 	first = must(w.authority.Signing.Issuer()).SKI()
 	cert, key := w.nextIssuer()
 	w = w.prepare(cert, key)
@@ -29,7 +29,7 @@ func (w *world) retire() (_ *world, first, second string) {
 // publishes nothing, so that agents keep their CRLs. After missingCRLTimeout it publishes without CRLs, so that new
 // issuers are not blocked.
 func TestD22KeyThatDoesNotOpenTakesNoCRLBack(t *testing.T) {
-	w, first, _ := start(t, t.TempDir(), true).retire()
+	w, first, _ := start(t, true).retire()
 	w = w.change(func(d *document.Document) error {
 		for i := range d.State(td).Authorities {
 			if a := &d.State(td).Authorities[i]; a.ID == first {
@@ -46,7 +46,7 @@ func TestD22KeyThatDoesNotOpenTakesNoCRLBack(t *testing.T) {
 	if err := w.manager.Refresh(t.Context()); err == nil || w.authority.Document().Version != version {
 		t.Errorf("another try with nothing new to sign: %v, document %d -> %d", err, version, w.authority.Document().Version)
 	}
-	w.manager.missingSince = time.Now().Add(-missingCRLTimeout)
+	w.manager.issuerCRLs.missingSince = time.Now().Add(-missingCRLTimeout)
 	if err := w.manager.Refresh(t.Context()); err == nil || len(w.last().CRLs) > 0 {
 		t.Errorf("after %s: %v, %d CRLs", missingCRLTimeout, err, len(w.last().CRLs))
 	}
@@ -61,7 +61,7 @@ func TestD22KeyThatDoesNotOpenTakesNoCRLBack(t *testing.T) {
 // TestD22IssuerThatFailsHoldsUpNoOther checks that if one issuer cannot sign a new CRL, its last one stays in effect
 // and the other issuers' CRLs are still updated.
 func TestD22IssuerThatFailsHoldsUpNoOther(t *testing.T) {
-	w, first, second := start(t, t.TempDir(), true).retire()
+	w, first, second := start(t, true).retire()
 	w.refresh()
 	bad := w.issue(web, "n1")
 	signers := must(w.authority.CRLs.Signers(t.Context()))
@@ -76,7 +76,7 @@ func TestD22IssuerThatFailsHoldsUpNoOther(t *testing.T) {
 	before := w.crls()
 	w.manager.mu.Lock()
 	defer w.manager.mu.Unlock()
-	w.manager.listing.Number++ // forces every CRL to be signed again
+	w.manager.numbers.listing.Number++ // forces every CRL to be signed again
 	lists, off, late, err := w.manager.crls(t.Context(), signers, time.Now())
 	if err != nil || late == nil || !strings.Contains(late.Error(), first) || !strings.Contains(late.Error(), "its last CRL stays in effect until") || len(off) > 0 || len(lists) != 2 {
 		t.Fatalf("%d CRLs, off %v, late %v, error %v", len(lists), off, late, err)
@@ -99,7 +99,7 @@ func TestD22IssuerThatFailsHoldsUpNoOther(t *testing.T) {
 // TestExpiredCertificatesStayOnTheCRL checks that a revoked certificate stays listed for expiryGrace after it expires,
 // and then until a new CRL is needed anyway. This allows for slow verifier clocks, and follows RFC 5280 section 5.1.2.
 func TestExpiredCertificatesStayOnTheCRL(t *testing.T) {
-	w := start(t, t.TempDir(), true)
+	w := start(t, true)
 	bad := w.issue(web, "n1")
 	other := w.issue(db, "n1")
 	w.revoke(document.Predicate{SPIFFEID: web})
@@ -107,7 +107,7 @@ func TestExpiredCertificatesStayOnTheCRL(t *testing.T) {
 		w.manager.mu.Lock()
 		defer w.manager.mu.Unlock()
 		out := map[string]bool{}
-		for _, e := range w.manager.listingOf(w.authority.Document(), document.CRL{Time: bad.NotAfter.Add(ago)}).entries {
+		for _, e := range w.manager.numbers.listingOf(w.authority.Document(), document.CRL{Time: bad.NotAfter.Add(ago)}).entries {
 			out[e.serial] = true
 		}
 		return out
@@ -123,9 +123,9 @@ func TestExpiredCertificatesStayOnTheCRL(t *testing.T) {
 	// Expiry alone does not trigger a new CRL.
 	n := len(w.published)
 	version := w.authority.Document().Version
-	w.manager.listing.Time = bad.NotAfter.Add(2 * expiryGrace)
-	w.manager.prune(w.manager.listing.Time)
-	if len(w.manager.found) != 0 {
+	w.manager.numbers.listing.Time = bad.NotAfter.Add(2 * expiryGrace)
+	w.manager.collector.prune(w.manager.numbers.listing.Time)
+	if len(w.manager.matches.found) != 0 {
 		t.Error("it is kept for ever")
 	}
 	w = w.restart()
@@ -143,11 +143,11 @@ func TestExpiredCertificatesStayOnTheCRL(t *testing.T) {
 // TestForgottenEntriesComeBack checks that a certificate that was pruned as expired is listed again if the next CRL has
 // an earlier time, as after a clock correction.
 func TestForgottenEntriesComeBack(t *testing.T) {
-	w := start(t, t.TempDir(), true)
+	w := start(t, true)
 	bad := w.issue(web, "n1")
 	w.revoke(document.Predicate{SPIFFEID: web})
-	w.manager.prune(bad.NotAfter.Add(2 * expiryGrace))
-	if len(w.manager.found) != 0 {
+	w.manager.collector.prune(bad.NotAfter.Add(2 * expiryGrace))
+	if len(w.manager.matches.found) != 0 {
 		t.Fatal("it was not forgotten")
 	}
 	w.revoke(document.Predicate{Serial: "abcd"})
@@ -157,14 +157,14 @@ func TestForgottenEntriesComeBack(t *testing.T) {
 // TestAScanFindsACertificateUntilItsGraceEnds checks that a scan from the start of the log finds a revoked
 // certificate, which counts as gone only expiryGrace after it expires.
 func TestAScanFindsACertificateUntilItsGraceEnds(t *testing.T) {
-	w := start(t, t.TempDir(), true)
+	w := start(t, true)
 	bad := w.issue(web, "n1")
 	p := NewPredicates([]trust.Domain{td}, []document.Revocation{{Predicate: document.Predicate{SPIFFEID: web}}})
 	if err := w.issuance.Sequence(); err != nil {
 		t.Fatal(err)
 	}
 	found := 0
-	if _, err := w.manager.scan(t.Context(), p, 0, time.Now(), func(c Certificate) error {
+	if _, err := w.manager.searcher.scan(t.Context(), p, 0, time.Now(), func(c Certificate) error {
 		found++
 		for _, x := range []struct {
 			at   time.Time
@@ -183,13 +183,13 @@ func TestAScanFindsACertificateUntilItsGraceEnds(t *testing.T) {
 // TestFoundAsAnotherExpires checks that a newly found certificate is listed even if another one expires from the list
 // in the same refresh.
 func TestFoundAsAnotherExpires(t *testing.T) {
-	w := start(t, t.TempDir(), true)
+	w := start(t, true)
 	first := w.issue(web, "n1")
 	w.revoke(document.Predicate{SPIFFEID: web})
-	c := w.manager.found[serial(first)]
+	c := w.manager.matches.found[serial(first)]
 	c.NotAfter = time.Now().Add(-2 * expiryGrace)
-	w.manager.found[serial(first)] = c
-	w.manager.all = nil
+	w.manager.matches.found[serial(first)] = c
+	w.manager.collector.all = nil
 	second := w.issue(web, "n1") // simulates a request authorized before the revocation
 	if err := w.issuance.Sequence(); err != nil {
 		t.Fatal(err)
@@ -201,12 +201,12 @@ func TestFoundAsAnotherExpires(t *testing.T) {
 // TestD16UnresolvedPredicateIsNoLicence checks that after a revocation by node is stored, Set reports a serial's status
 // as uncertain until the issuance log has been searched.
 func TestD16UnresolvedPredicateIsNoLicence(t *testing.T) {
-	w := start(t, t.TempDir(), true)
+	w := start(t, true)
 	bad := w.issue(web, "n1")
 	w.refresh()
 	must(w.authority.Revoker.Revoke(t.Context(), document.Revocation{Predicate: document.Predicate{Cluster: "east", Node: "n1"}, Time: time.Now(), Actor: "unix:test"}))
 	w.manager.mu.Lock()
-	w.manager.loadDocument(w.authority.Document())
+	w.manager.collector.loadDocument(w.authority.Document())
 	w.manager.mu.Unlock()
 	if revoked, sure := w.manager.Set().Serial(bad.SerialNumber); revoked || sure {
 		t.Errorf("revoked %v, sure %v; want neither while the log is not read", revoked, sure)
@@ -223,7 +223,7 @@ func TestD16UnresolvedPredicateIsNoLicence(t *testing.T) {
 func TestD22OneKeyUnderTwoNames(t *testing.T) {
 	dir := t.TempDir()
 	with := plug(t, dir, x509.KeyUsageCertSign|x509.KeyUsageCRLSign)
-	w := start(t, dir, true, with)
+	w := start(t, true, with)
 	w.refresh()
 	root := must(trust.ParseCertificates(must(os.ReadFile(filepath.Join(dir, "cacerts/root-cert.pem")))))[0]
 	rootKey := must(trust.ParseKey(must(os.ReadFile(filepath.Join(dir, "root-key.pem")))))

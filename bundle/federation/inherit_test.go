@@ -12,13 +12,13 @@ import (
 func TestAnInheritedBundleLastsOnlyWhileSomethingRefreshesIt(t *testing.T) {
 	for name, configured := range map[string]bool{"the parent is gone": false, "the config fetches it": true} {
 		t.Run(name, func(t *testing.T) {
-			w := newWorld(t).serve()
+			w := newPartnership(t).serve()
 			var relations []RelationshipConfig
 			if configured {
 				relations = w.federated()
 			}
 			s := w.server("a", relations)
-			if !s.k.TakeLease(t.Context()) {
+			if !s.k.Election.TakeLease(t.Context()) {
 				t.Fatal("the server does not lead")
 			}
 			if err := s.k.Change(t.Context(), func(next *document.Document) (err error) {

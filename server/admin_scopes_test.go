@@ -386,4 +386,3 @@ func TestStoredAmbiguousIDsAreAFinding(t *testing.T) {
 		}
 	}
 }
-

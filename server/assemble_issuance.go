@@ -7,6 +7,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/chancery-project/chancery/ca"
+	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/csr/clusters"
 	"github.com/chancery-project/chancery/csr/signer"

@@ -53,7 +53,7 @@ func TestCutOffReplicaStopsOnceItIsBehind(t *testing.T) {
 		}
 		route.Set(f)
 		time.Sleep(time.Minute)
-		version, _, mac := b.state.authority.HighWaterMark()
+		version, _, mac := b.state.authority.AgentMarks.Current()
 		b.distributor.Agents().ObserveHighWaterMark(t.Context(), &chanceryv1.DocumentMark{Version: version + 100, Mac: mac},
 			func() bool { return true })
 		time.Sleep(time.Minute)

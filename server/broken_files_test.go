@@ -176,7 +176,7 @@ func (m *testCA) configureFile(f configuredFile) string {
 		Number: big.NewInt(1), ThisUpdate: time.Now(), NextUpdate: time.Now().Add(day),
 	}, ca.Cert, ca.Key))
 	content := map[string]string{
-		"cert": pkitest.PEM(ca), "key": pkitest.KeyPEM(ca.Key), "line": strings.Repeat("ab", 16), 
+		"cert": pkitest.PEM(ca), "key": pkitest.KeyPEM(ca.Key), "line": strings.Repeat("ab", 16),
 		"hash": strings.Repeat("ab", 32) + " web\n", "jwks": string(tokentest.KeySet(m.T, "p256")),
 		"crl": string(pem.EncodeToMemory(&pem.Block{Type: "X509 CRL", Bytes: crl})),
 		"kubeconfig": "{apiVersion: v1, kind: Config, current-context: a, contexts: [{name: a, context: {cluster: a}}], " +

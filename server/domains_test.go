@@ -58,7 +58,7 @@ func TestD15OwnCertificateFollowsTheMigration(t *testing.T) {
 	var log bytes.Buffer
 	server := opened(t, s, &log)
 	a := server.state.authority
-	if !a.TakeLease(t.Context()) {
+	if !a.Election.TakeLease(t.Context()) {
 		t.Fatal("it does not drive")
 	}
 	change := func(f func(s *document.DomainState)) {

@@ -9,7 +9,7 @@ import (
 
 func TestOptionalFilesOfAStoppedServer(t *testing.T) {
 	for subject, more := range map[string]string{
-		"method m":          "machines: {methods: [{name: m, x509: {roots: extra.pem, claims: {subject.o: a}}}]}\n",
+		"method m": "machines: {methods: [{name: m, x509: {roots: extra.pem, claims: {subject.o: a}}}]}\n",
 	} {
 		p := newServerDir(t, serverConfig+more)
 		expect := func(step string, want ...string) {

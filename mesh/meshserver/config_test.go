@@ -1,8 +1,27 @@
 package meshserver
 
 import (
-"google.golang.org/grpc/status"
-"github.com/chancery-project/chancery/diagnose/doctor"
+	"encoding/json"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/diagnose/doctor"
+	"github.com/chancery-project/chancery/internal/config"
+	"github.com/chancery-project/chancery/server"
+	"github.com/chancery-project/chancery/test/simulation/world"
+	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
 const baseConfig = "trustDomain: td\nstate: {sqlite: db, sealingKey: key}\nauditLog: audit\n"

@@ -24,7 +24,6 @@ import (
 	"github.com/chancery-project/chancery/api/syncwire"
 	"github.com/chancery-project/chancery/fleet"
 	"github.com/chancery-project/chancery/mesh"
-	"github.com/chancery-project/chancery/rotate/phases"
 	"github.com/chancery-project/chancery/test/simulation/world"
 	"github.com/chancery-project/chancery/trust/endorsement"
 )
@@ -262,7 +261,6 @@ func TestAClusterThatOptsOutLeavesTheOthers(t *testing.T) {
 		w.Within(time.Minute, east.hasRemote("10.100.0.1"), west.hasRemote())
 	})
 }
-
 
 // dialPeer connects to another CA with a certificate. Unlike a server, it does not check the other side.
 func (s *meshCA) dialPeer(peer *meshCA, cert tls.Certificate) *grpc.ClientConn {

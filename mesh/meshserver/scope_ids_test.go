@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/server/adminapi/scope"
 	"github.com/chancery-project/chancery/trust"
 )
 

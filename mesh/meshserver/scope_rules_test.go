@@ -1,6 +1,29 @@
 package meshserver
 
-import "google.golang.org/grpc/status"
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/chancery-project/chancery/admin/access"
+	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/api/roles"
+	"github.com/chancery-project/chancery/ca/catest"
+	"github.com/chancery-project/chancery/ca/rows"
+	"github.com/chancery-project/chancery/mesh/callpath"
+	"github.com/chancery-project/chancery/server"
+	"github.com/chancery-project/chancery/server/adminapi/scope"
+	"github.com/chancery-project/chancery/test/simulation/world"
+	"github.com/chancery-project/chancery/trust/pki/pkitest"
+)
 
 const (
 	ownID     = "spiffe://cluster.local/ns/shop/sa/web"

@@ -1,8 +1,30 @@
 package meshserver
 
 import (
-"github.com/chancery-project/chancery/admin/client"
-"github.com/chancery-project/chancery/admin/status"
+	"context"
+	"crypto/x509"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	"github.com/chancery-project/chancery/admin/client"
+	"github.com/chancery-project/chancery/admin/status"
+	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/health"
+	"github.com/chancery-project/chancery/server"
+	"github.com/chancery-project/chancery/test/simulation/world"
+	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/trust/endorsement"
+	"github.com/chancery-project/chancery/trust/pki"
+	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
 const leafTTL = 4 * time.Minute

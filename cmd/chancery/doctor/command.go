@@ -12,8 +12,8 @@ import (
 
 	"github.com/chancery-project/chancery/admin/cli"
 	adminstatus "github.com/chancery-project/chancery/admin/status"
-	"github.com/chancery-project/chancery/cmd/chancery/status"
 	"github.com/chancery-project/chancery/agent"
+	"github.com/chancery-project/chancery/cmd/chancery/status"
 	"github.com/chancery-project/chancery/diagnose/doctor"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/server"

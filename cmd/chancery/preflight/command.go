@@ -106,4 +106,3 @@ func show(out io.Writer, format, host string, results []preflight.Result) error 
 func oneLine(s string) string {
 	return strings.Join(strings.FieldsFunc(s, func(r rune) bool { return r == ' ' || unicode.IsControl(r) }), " ")
 }
-

@@ -12,9 +12,8 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// choosingCluster is a Cluster that knows the annotations with which its pods choose a key type or a lifetime.
+// choosingCluster is a cluster that knows the annotations with which its pods choose a key type or a lifetime.
 type choosingCluster interface {
-	Cluster
 	Ready() error
 	PodChoices(ctx context.Context, namespace, name, node string, hash []byte) (names.PodAnnotations, error)
 }
@@ -47,7 +46,7 @@ func addMisannotated(out *adminv1.SurveyedAgent, x suspect, why string) {
 // annotationError returns why the annotations of a running pod deny it an SVID. It is nil if they do not, or if the
 // pod watch cannot tell.
 func (s *Service) annotationError(ctx context.Context, at evidence.Origin, podHash []byte, id trust.ID) error {
-	cluster, knows := s.clusters[at.Cluster].(choosingCluster)
+	cluster, knows := s.config.Clusters[at.Cluster].Cluster.(choosingCluster)
 	if !knows || cluster.Ready() != nil || !s.needsSVID(at.Cluster, podHash, id) {
 		return nil // PodChoices would ask the API server
 	}

@@ -98,8 +98,8 @@ type expected struct {
 func New(c Config) *Service {
 	s := &Service{config: c, started: time.Now(), clusters: map[string]Cluster{}, sidecars: map[string]*expected{}}
 	for name, one := range c.Clusters {
-		if cluster, ok := one.Cluster.(Cluster); ok {
-			s.clusters[name] = cluster
+		if cluster, ok := one.Cluster.(*podauth.Cluster); ok && cluster.Index != nil {
+			s.clusters[name] = cluster.Index
 		}
 	}
 	s.hadAgents = c.hadAgents()

@@ -23,7 +23,7 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// Cluster is the part of a *podauth.Cluster that describes pods.
+// Cluster is the part of a *podauth.Inspector that describes pods.
 type Cluster interface {
 	Pods() []podauth.PodRef
 	PodByHash(hash []byte) (podauth.PodRef, bool)
@@ -77,8 +77,8 @@ type Service struct {
 func New(c Config) *Service {
 	s := &Service{config: c, started: time.Now(), clusters: map[string]Cluster{}}
 	for name, one := range c.Clusters {
-		if cluster, ok := one.Cluster.(Cluster); ok {
-			s.clusters[name] = cluster
+		if cluster, ok := one.Cluster.(*podauth.Cluster); ok {
+			s.clusters[name] = cluster.Inspector
 		}
 	}
 	return s

@@ -2,7 +2,6 @@ package scope
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"path/filepath"
 	"strings"
@@ -20,7 +19,6 @@ import (
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/ca/rows"
 	"github.com/chancery-project/chancery/ca/store"
-	"github.com/chancery-project/chancery/mesh/callpath"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
@@ -90,7 +88,6 @@ func TestATeamListsOnlyItsOwnIdentitiesAndPolicies(t *testing.T) {
 		m.expect("Admin/Restore", &chanceryv1.RestoreRequest{SpiffeId: id}, nil, want)
 	}
 }
-
 
 func TestATeamRevokesOnlyCertificatesThatWereCheckedToBeItsOwn(t *testing.T) {
 	m := newTeam(t)

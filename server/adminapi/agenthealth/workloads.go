@@ -44,7 +44,7 @@ type Refusals interface {
 	Last(cluster, pod string) *adminv1.RecentRefusal
 }
 
-// PodIndex is the part of a *podauth.Cluster that tells which pods run.
+// PodIndex is the part of a *podauth.Inspector that tells which pods run.
 type PodIndex interface {
 	PodsKnown() (watched, synced bool)
 	LivePod(hash [16]byte) *podwatch.Pod

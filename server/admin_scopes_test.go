@@ -35,7 +35,7 @@ type rpc struct {
 	in, out protoreflect.MessageType
 }
 
-func (w *teamWorld) rpcs() (all []rpc) {
+func (w *twoTeams) rpcs() (all []rpc) {
 	for service, info := range access.NewServer(w.adminAPI).GetServiceInfo() {
 		d := must(protoregistry.GlobalFiles.FindDescriptorByName(protoreflect.FullName(service)))
 		for _, m := range info.Methods {
@@ -138,7 +138,7 @@ func mintedForOthers(response proto.Message) []string {
 }
 
 // rest returns what no scoped admin may change in the document.
-func (w *teamWorld) rest() string {
+func (w *twoTeams) rest() string {
 	doc := w.state.authority.Document().Clone()
 	state := doc.Of(w.state.settings.Storage.domain)
 	state.Revocations = nil
@@ -150,7 +150,7 @@ func (w *teamWorld) rest() string {
 	return string(must(json.Marshal([]any{doc.Format, doc.Domains, doc.Federated, len(doc.Live())})))
 }
 
-func (w *teamWorld) revocations() []document.Revocation {
+func (w *twoTeams) revocations() []document.Revocation {
 	return w.state.authority.Document().Clone().Revocations(w.state.settings.Storage.domain)
 }
 
@@ -174,7 +174,7 @@ func shared(entries map[[2]string]any, name, group string) bool {
 }
 
 // escapes describes the changes of entries that concern others.
-func (w *teamWorld) escapes(before map[[2]string]any) (problems []string) {
+func (w *twoTeams) escapes(before map[[2]string]any) (problems []string) {
 	after := w.entries()
 	keys := maps.Clone(before)
 	maps.Copy(keys, after)
@@ -202,7 +202,7 @@ func (w *teamWorld) escapes(before map[[2]string]any) (problems []string) {
 }
 
 // blocks describes the new and the lifted revocations that concern others.
-func (w *teamWorld) blocks(before []document.Revocation) (problems []string) {
+func (w *twoTeams) blocks(before []document.Revocation) (problems []string) {
 	entries := w.entries()
 	for i, r := range w.revocations() {
 		if i < len(before) && (r.Restored == nil) == (before[i].Restored == nil) {

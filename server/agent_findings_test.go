@@ -18,7 +18,7 @@ import (
 
 // assess returns what `status` concludes from the agents of all replicas. It waits until they are connected, because an
 // agent is absent for a few seconds after a server's restart, and for one at a random time in each half hour.
-func (m *testCA) assess() (in *status.Installation) {
+func (m *simulatedCA) assess() (in *status.Installation) {
 	m.Within(10*time.Second, func() error {
 		var answers []*status.Answer
 		for i, s := range m.servers {
@@ -37,7 +37,7 @@ func (m *testCA) assess() (in *status.Installation) {
 	return in
 }
 
-func (m *testCA) agentsReportNothing() error {
+func (m *simulatedCA) agentsReportNothing() error {
 	for _, f := range m.assess().Findings {
 		if f.ID == "agent.reported" {
 			return fmt.Errorf("%s %s", f.Subject, f.Problem)
@@ -47,7 +47,7 @@ func (m *testCA) agentsReportNothing() error {
 }
 
 // agentsReportNothingUntil checks as often as agents do.
-func (m *testCA) agentsReportNothingUntil(end time.Time) {
+func (m *simulatedCA) agentsReportNothingUntil(end time.Time) {
 	for ; time.Now().Before(end); time.Sleep(10 * time.Second) {
 		m.Check(m.agentsReportNothing())
 	}

@@ -96,7 +96,7 @@ func TestCutOffReplicaStopsOnceItIsBehind(t *testing.T) {
 }
 
 // behind checks the severity of the finding replica.behind at a replica. It is empty for none.
-func (m *testCA) behind(at int, want health.Severity) func() error {
+func (m *simulatedCA) behind(at int, want health.Severity) func() error {
 	return func() error {
 		return m.on(at, func() error {
 			all := health.Judge(must(status.StateOf(must(m.servers[at].report.Status("test")))))
@@ -109,7 +109,7 @@ func (m *testCA) behind(at int, want health.Severity) func() error {
 	}
 }
 
-func (m *testCA) revokeAnotherID(at int) {
+func (m *simulatedCA) revokeAnotherID(at int) {
 	id := fmt.Sprint("spiffe://cluster.local/ns/foo/sa/db", time.Now().Unix())
 	must(m.servers[at].state.authority.Revoker.Revoke(m.T.Context(), document.Revocation{
 		Predicate: document.Predicate{SPIFFEID: id}, Time: time.Now(), Actor: "test",
@@ -119,8 +119,8 @@ func (m *testCA) revokeAnotherID(at int) {
 // The follower loses its keys, so it keeps its heartbeat but acknowledges no version with a new issuer.
 func TestAReplicaIsJudgedByWhatItServes(t *testing.T) {
 	t.Parallel()
-	for name, fallBehind := range map[string]func(m *testCA, leader int){
-		"while the document changes": func(m *testCA, leader int) {
+	for name, fallBehind := range map[string]func(m *simulatedCA, leader int){
+		"while the document changes": func(m *simulatedCA, leader int) {
 			m.Check(m.rotateAt(leader, rotationOf(document.KindIssuer)))
 			for i := range 12 {
 				m.Check(m.changeAt(leader, controller.Change{What: []string{"pause", "resume"}[i%2]}))
@@ -134,13 +134,13 @@ func TestAReplicaIsJudgedByWhatItServes(t *testing.T) {
 			m.revokeAnotherID(leader)
 			m.Check(m.behind(leader, health.Critical)())
 		},
-		"a revocation": func(m *testCA, leader int) {
+		"a revocation": func(m *simulatedCA, leader int) {
 			m.Check(m.rotateAt(leader, rotationOf(document.KindIssuer)))
 			m.Within(time.Minute, m.inPhase(document.PhaseDistribute))
 			m.revokeAnotherID(leader)
 			m.Within(100*time.Second, m.behind(leader, health.Critical))
 		},
-		"a taint": func(m *testCA, leader int) {
+		"a taint": func(m *simulatedCA, leader int) {
 			m.Check(m.rotateAt(leader, planner.Request{Kind: document.KindRoot, Reason: document.ReasonCompromised}))
 			m.Within(100*time.Second, m.behind(leader, health.Critical))
 		},

@@ -169,7 +169,7 @@ func TestBrokenFiles(t *testing.T) {
 }
 
 // configureFile adds a valid file to the config, and returns the name of the file to break.
-func (m *testCA) configureFile(f configuredFile) string {
+func (m *simulatedCA) configureFile(f configuredFile) string {
 	r := m.Replicas[0]
 	ca := pkitest.New(m.T, "company", nil)
 	crl := must(x509.CreateRevocationList(rand.Reader, &x509.RevocationList{

@@ -49,7 +49,7 @@ const rotatesRoots = "rotation: {rootMaxAge: 8760h}"
 
 // startAged starts a CA whose root is a month old, so that some backward jumps stay within its validity. If witness is
 // false, the store has no clock of its own, like SQLite.
-func startAged(w *world.World, replicas int, witness bool, config ...string) *testCA {
+func startAged(w *world.World, replicas int, witness bool, config ...string) *simulatedCA {
 	m := newOutageCA(w, replicas, config...)
 	if witness {
 		m.Database.Clock = clocktest.New(w.T)
@@ -58,7 +58,7 @@ func startAged(w *world.World, replicas int, witness bool, config ...string) *te
 	return m
 }
 
-func (m *testCA) runAged() {
+func (m *simulatedCA) runAged() {
 	time.Sleep(30 * day)
 	m.start()
 	time.Sleep(10 * time.Second)
@@ -66,7 +66,7 @@ func (m *testCA) runAged() {
 }
 
 // setAllClocks sets the clocks of the replicas, the store, the pod and the API server.
-func (m *testCA) setAllClocks(offset time.Duration) {
+func (m *simulatedCA) setAllClocks(offset time.Duration) {
 	all := []*clocktest.Clock{m.pods[0].Clock, m.APIClock}
 	if m.Database.Clock != nil {
 		all = append(all, m.Database.Clock)
@@ -81,7 +81,7 @@ func (m *testCA) setAllClocks(offset time.Duration) {
 }
 
 // requests returns how often the pod's agent has tried to get an SVID, by its metrics.
-func (m *testCA) requests() (n int) {
+func (m *simulatedCA) requests() (n int) {
 	transport := &http.Transport{DialContext: m.visitor.Dial, DisableKeepAlives: true}
 	resp := must((&http.Client{Transport: transport}).Get("http://" + m.pods[0].Metrics() + "/metrics"))
 	defer resp.Body.Close()
@@ -93,7 +93,7 @@ func (m *testCA) requests() (n int) {
 	return n
 }
 
-func (m *testCA) ids(kind document.AuthorityKind) (all []string) {
+func (m *simulatedCA) ids(kind document.AuthorityKind) (all []string) {
 	for _, a := range m.state().Authorities {
 		if a.Kind == kind {
 			all = append(all, a.ID)
@@ -103,7 +103,7 @@ func (m *testCA) ids(kind document.AuthorityKind) (all []string) {
 }
 
 // blames checks a replica's findings about clocks and other replicas.
-func (m *testCA) blames(i int, want ...string) {
+func (m *simulatedCA) blames(i int, want ...string) {
 	m.T.Helper()
 	got := m.findings(i, "clock.", "replica.")
 	for n, finding := range got {
@@ -115,7 +115,7 @@ func (m *testCA) blames(i int, want ...string) {
 }
 
 // recoversUnaided checks that one replica leads, everything works, nothing is reported, and the root is the same.
-func (m *testCA) recoversUnaided() {
+func (m *simulatedCA) recoversUnaided() {
 	m.T.Helper()
 	all := []func() error{m.podsWork, m.podsHaveCRLs, m.issues, m.signsJWTs, func() error {
 		if leaders := m.leaders(); len(leaders) != 1 {
@@ -161,7 +161,7 @@ func TestOneWrongClockAmongReplicas(t *testing.T) {
 }
 
 // outvote sets one replica's clock, and checks that the others go on without it until it is corrected.
-func outvote(m *testCA, wrong int, jump time.Duration) {
+func outvote(m *simulatedCA, wrong int, jump time.Duration) {
 	issuers := m.ids(document.KindIssuer)
 	blamed := fmt.Sprint("clock.wrong clock of replica ca-", wrong)
 	m.Replicas[wrong].Clock.Set(jump)

@@ -19,12 +19,12 @@ import (
 
 // A condition returns an error unless it holds. Tests pass conditions to Within, Throughout and Always.
 
-func (m *testCA) readyAt(i int) func() error {
+func (m *simulatedCA) readyAt(i int) func() error {
 	return func() error { return m.on(i, m.servers[i].readiness.ready) }
 }
 
 // ready holds if all servers are ready.
-func (m *testCA) ready() (err error) {
+func (m *simulatedCA) ready() (err error) {
 	for i := range m.servers {
 		err = errors.Join(err, m.readyAt(i)())
 	}
@@ -32,7 +32,7 @@ func (m *testCA) ready() (err error) {
 }
 
 // unready holds if no server is ready.
-func (m *testCA) unready() error {
+func (m *simulatedCA) unready() error {
 	for i := range m.servers {
 		if m.readyAt(i)() == nil {
 			return errors.New("a server reports that it is ready")
@@ -41,19 +41,19 @@ func (m *testCA) unready() error {
 	return nil
 }
 
-func (m *testCA) issues() error {
+func (m *simulatedCA) issues() error {
 	_, err := m.issue(0)
 	return err
 }
 
-func (m *testCA) issuesNothing() error {
+func (m *simulatedCA) issuesNothing() error {
 	if m.issues() == nil {
 		return errors.New("a certificate was issued")
 	}
 	return nil
 }
 
-func (m *testCA) signsJWTs() error {
+func (m *simulatedCA) signsJWTs() error {
 	ctx, cancel := context.WithTimeout(m.T.Context(), 15*time.Second)
 	defer cancel()
 	_, err := client.New(m.clientConfig()).SignJWT(ctx, &chanceryv1.SignJWTRequest{Audiences: []string{"db"}})
@@ -61,7 +61,7 @@ func (m *testCA) signsJWTs() error {
 }
 
 // allAccept holds if the workloads of some CAs accept each other, and their CRLs suit a clock that is a minute behind.
-func allAccept(all ...*testCA) func() error {
+func allAccept(all ...*simulatedCA) func() error {
 	return func() error {
 		var workloads []*world.Workload
 		for _, m := range all {
@@ -84,10 +84,10 @@ func allAccept(all ...*testCA) func() error {
 }
 
 // podsWork is allAccept for one CA.
-func (m *testCA) podsWork() error { return allAccept(m)() }
+func (m *simulatedCA) podsWork() error { return allAccept(m)() }
 
 // podsHaveCRLs always holds under a parent, where workloads get CRLs only while something is revoked.
-func (m *testCA) podsHaveCRLs() error {
+func (m *simulatedCA) podsHaveCRLs() error {
 	if m.Source != nil && m.Source.Parented() {
 		return nil
 	}
@@ -100,7 +100,7 @@ func (m *testCA) podsHaveCRLs() error {
 }
 
 // eachSVID holds if each pod has an SVID that passes a check.
-func (m *testCA) eachSVID(check func(*world.X509View) error) func() error {
+func (m *simulatedCA) eachSVID(check func(*world.X509View) error) func() error {
 	return func() error {
 		for _, pod := range m.pods {
 			err := world.ErrNoSVID
@@ -127,7 +127,7 @@ func rootIDs(v *world.X509View) (ids []string) {
 }
 
 // podsTrustOnly holds if the workloads have one root.
-func (m *testCA) podsTrustOnly(root string) func() error {
+func (m *simulatedCA) podsTrustOnly(root string) func() error {
 	return m.eachSVID(func(v *world.X509View) error {
 		if got := rootIDs(v); !slices.Equal(got, []string{root}) {
 			return fmt.Errorf("it has the roots %q; want only %s", got, root)
@@ -137,7 +137,7 @@ func (m *testCA) podsTrustOnly(root string) func() error {
 }
 
 // trustsOnly holds if the state and the workloads have one root, and the SVIDs are under it.
-func (m *testCA) trustsOnly(root string) func() error {
+func (m *simulatedCA) trustsOnly(root string) func() error {
 	return func() error {
 		for _, a := range m.state().Authorities {
 			if a.RootID() != root {
@@ -150,7 +150,7 @@ func (m *testCA) trustsOnly(root string) func() error {
 }
 
 // signsUnder holds if the SVIDs are under a root.
-func (m *testCA) signsUnder(root string) func() error {
+func (m *simulatedCA) signsUnder(root string) func() error {
 	return m.eachSVID(func(v *world.X509View) error {
 		if got := v.RootOf(v.Chain); got == nil || pki.ID(got) != root {
 			return fmt.Errorf("it is not under root %s", root)
@@ -170,7 +170,7 @@ func listsSerial(v *world.X509View, leaf *x509.Certificate) bool {
 }
 
 // revokes holds if a certificate is on a CRL of each workload.
-func (m *testCA) revokes(leaf *x509.Certificate) func() error {
+func (m *simulatedCA) revokes(leaf *x509.Certificate) func() error {
 	return m.eachSVID(func(v *world.X509View) error {
 		if !listsSerial(v, leaf) {
 			return fmt.Errorf("serial %x is on no CRL", leaf.SerialNumber)
@@ -180,7 +180,7 @@ func (m *testCA) revokes(leaf *x509.Certificate) func() error {
 }
 
 // inPhase holds if the rotation is in a phase, or for "" if there is none.
-func (m *testCA) inPhase(want document.Phase) func() error {
+func (m *simulatedCA) inPhase(want document.Phase) func() error {
 	return func() error {
 		if m.phase() != want {
 			return fmt.Errorf("%s is not in phase %q: %+v; gates %q", m.Name, want, m.state().Rotation, m.waiting())
@@ -190,12 +190,12 @@ func (m *testCA) inPhase(want document.Phase) func() error {
 }
 
 // waitsFor holds if a line of the gates contains all parts.
-func (m *testCA) waitsFor(parts ...string) func() error {
+func (m *simulatedCA) waitsFor(parts ...string) func() error {
 	return func() error { return someLine(m.waiting(), parts...) }
 }
 
 // reports holds if a finding of some replica contains all parts.
-func (m *testCA) reports(parts ...string) func() error {
+func (m *simulatedCA) reports(parts ...string) func() error {
 	return func() error { return someLine(m.allFindings(), parts...) }
 }
 

@@ -20,7 +20,7 @@ import (
 type testChain = []*pkitest.CA
 
 // plug writes both replicas' files.
-func (m *testCA) plug(chain testChain, roots ...*pkitest.CA) {
+func (m *simulatedCA) plug(chain testChain, roots ...*pkitest.CA) {
 	for _, r := range m.Replicas {
 		for name, text := range pkitest.CACerts(chain, roots...) {
 			r.Write("ca/"+name, text)
@@ -29,7 +29,7 @@ func (m *testCA) plug(chain testChain, roots ...*pkitest.CA) {
 }
 
 // serves holds if each SVID has this chain.
-func (m *testCA) serves(chain ...*pkitest.CA) func() error {
+func (m *simulatedCA) serves(chain ...*pkitest.CA) func() error {
 	same := func(c *x509.Certificate, o *pkitest.CA) bool { return c.Equal(o.Cert) }
 	return m.eachSVID(func(v *world.X509View) error {
 		if n := len(v.Chain); !slices.EqualFunc(v.Chain[1:], chain, same) {
@@ -121,7 +121,7 @@ func TestEveryFormOfCrossSigning(t *testing.T) {
 }
 
 // runCrossRotation takes a rotation that has started to its last phase, and returns the root that stays.
-func (m *testCA) runCrossRotation(way string, old, next *pkitest.CA, two testChain) (stays *pkitest.CA) {
+func (m *simulatedCA) runCrossRotation(way string, old, next *pkitest.CA, two testChain) (stays *pkitest.CA) {
 	enter := func(phase document.Phase) {
 		m.T.Helper()
 		m.release()
@@ -161,7 +161,7 @@ func (m *testCA) runCrossRotation(way string, old, next *pkitest.CA, two testCha
 }
 
 // startRecertified starts a CA whose issuer expires after a time, and returns that key's certificate from a new root.
-func startRecertified(w *world.World, expiry time.Duration) (m *testCA, old, next, again *pkitest.CA) {
+func startRecertified(w *world.World, expiry time.Duration) (m *simulatedCA, old, next, again *pkitest.CA) {
 	t := w.T
 	old = pkitest.New(t, "old", nil)
 	next = pkitest.New(t, "new", nil)
@@ -214,7 +214,7 @@ func TestALongLeafKeepsTheOldRootOfASharedKey(t *testing.T) {
 	})
 }
 
-func (m *testCA) compromise(root planner.NewRoot) error {
+func (m *simulatedCA) compromise(root planner.NewRoot) error {
 	return m.rotateAt(1, planner.Request{
 		Kind: document.KindRoot, Reason: document.ReasonCompromised, NewRoot: root,
 	})

@@ -3,6 +3,14 @@
 // Packages ca and csr make all decisions about certificates. A server never creates a root on startup: a missing
 // state is an error. Only root and the server's own user may call the admin socket.
 //
+// # Reading the package
+//
+// Config is the file, and Settings is its validated form. The parts of Settings that commands use are Storage, Sources
+// and BackupHistory. Open first opens a replicaState, and the files assemble*.go then connect the components to it. A
+// component that is not configured is not opened. run.go lists what runs, and checks.go what reports findings.
+//
+// An Extension adds config keys and components, such as those of the mesh. This package imports none of them.
+//
 // # Calls between replicas
 //
 // A command asks the replicas that its address omits through one that it reaches. That server passes read-only calls to

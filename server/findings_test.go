@@ -12,7 +12,7 @@ import (
 )
 
 // gauges scrapes a replica, and returns a metric's values by their joined label values.
-func (m *testCA) gauges(i int, name string) map[string]float64 {
+func (m *simulatedCA) gauges(i int, name string) map[string]float64 {
 	all := map[string]float64{}
 	m.Replicas[i].Do(func() {
 		for _, family := range must(m.servers[i].Registry().Gather()) {
@@ -31,7 +31,7 @@ func (m *testCA) gauges(i int, name string) map[string]float64 {
 }
 
 // exports checks all series of a metric, which want lists as fmt prints a map.
-func (m *testCA) exports(i int, name, want string) {
+func (m *simulatedCA) exports(i int, name, want string) {
 	m.T.Helper()
 	if got := fmt.Sprint(m.gauges(i, name)); got != "map["+want+"]" {
 		m.T.Errorf("%s of %s is %s, want %s; findings %q", name, m.Name, got, want, m.findings(i))

@@ -50,7 +50,7 @@ var causes = map[string]cause{
 }
 
 // eachCause runs a test for each cause. If some are named, it runs the others only in the full suite.
-func eachCause(t *testing.T, causes map[string]cause, test func(*testing.T, *testCA, cause), always ...string) {
+func eachCause(t *testing.T, causes map[string]cause, test func(*testing.T, *simulatedCA, cause), always ...string) {
 	t.Parallel()
 	for name, c := range causes {
 		t.Run(name, func(t *testing.T) {
@@ -64,7 +64,7 @@ func eachCause(t *testing.T, causes map[string]cause, test func(*testing.T, *tes
 
 // newHandoverCA starts three replicas. Each has one agent that knows their DNS name, and one that knows only the load
 // balancer.
-func newHandoverCA(w *world.World) *testCA {
+func newHandoverCA(w *world.World) *simulatedCA {
 	m := newOutageCA(w, 3, "issuanceLog: log")
 	m.startReplicas()
 	for _, r := range m.Replicas {
@@ -77,7 +77,7 @@ func newHandoverCA(w *world.World) *testCA {
 	return m
 }
 
-func (m *testCA) startPodAt(server string) {
+func (m *simulatedCA) startPodAt(server string) {
 	pod := m.NewPod(fmt.Sprint("pod-", len(m.pods)), "foo/web")
 	pod.Server = server
 	pod.Start()
@@ -86,7 +86,7 @@ func (m *testCA) startPodAt(server string) {
 }
 
 // impair applies a cause to some replicas.
-func (m *testCA) impair(c cause, replicas ...*world.Replica) (repair func()) {
+func (m *simulatedCA) impair(c cause, replicas ...*world.Replica) (repair func()) {
 	var repairs []func()
 	for _, r := range replicas {
 		repairs = append(repairs, c(r))
@@ -101,7 +101,7 @@ func (m *testCA) impair(c cause, replicas ...*world.Replica) (repair func()) {
 }
 
 // streams returns the replica of each Sync stream, by the stream's remote address, which no later stream has.
-func (m *testCA) streams() map[string]int {
+func (m *simulatedCA) streams() map[string]int {
 	all := map[string]int{}
 	for i, s := range m.servers {
 		for _, a := range s.distributor.Agents().Agents() {
@@ -112,7 +112,7 @@ func (m *testCA) streams() map[string]int {
 }
 
 // streamsStay holds while the current streams of some replicas, or of all, are open.
-func (m *testCA) streamsStay(replicas ...int) func() error {
+func (m *simulatedCA) streamsStay(replicas ...int) func() error {
 	before := m.streams()
 	maps.DeleteFunc(before, func(_ string, i int) bool { return len(replicas) > 0 && !slices.Contains(replicas, i) })
 	if len(before) == 0 {
@@ -130,7 +130,7 @@ func (m *testCA) streamsStay(replicas ...int) func() error {
 }
 
 // hasAgents holds if a replica has a number of streams.
-func (m *testCA) hasAgents(i, want int) func() error {
+func (m *simulatedCA) hasAgents(i, want int) func() error {
 	return func() error {
 		if n, _ := m.servers[i].distributor.Agents().Counts(); n != want {
 			return fmt.Errorf("replica %d has %d agents; want %d", i, n, want)
@@ -139,7 +139,7 @@ func (m *testCA) hasAgents(i, want int) func() error {
 	}
 }
 
-func (m *testCA) noneBehind() error {
+func (m *simulatedCA) noneBehind() error {
 	for i, s := range m.servers {
 		if s.distributor.Agents().Standing().Behind() {
 			return fmt.Errorf("replica %d turns agents away", i)
@@ -149,14 +149,14 @@ func (m *testCA) noneBehind() error {
 }
 
 // victim returns a certificate for revokeAt.
-func (m *testCA) victim(account string) *x509.Certificate {
+func (m *simulatedCA) victim(account string) *x509.Certificate {
 	chain, err := m.issueTo(account)
 	m.Check(err)
 	return chain[0]
 }
 
 // tryRevokeAt stores the revocation of a certificate's serial through a replica.
-func (m *testCA) tryRevokeAt(i int, leaf *x509.Certificate) error {
+func (m *simulatedCA) tryRevokeAt(i int, leaf *x509.Certificate) error {
 	return m.on(i, func() error {
 		_, err := m.servers[i].state.authority.Revoker.Revoke(m.T.Context(), document.Revocation{
 			Predicate: document.Predicate{Serial: fmt.Sprintf("%x", leaf.SerialNumber.Bytes())}, Time: time.Now(),
@@ -167,7 +167,7 @@ func (m *testCA) tryRevokeAt(i int, leaf *x509.Certificate) error {
 }
 
 func TestAReplicaThatCannotPublishHandsOver(t *testing.T) {
-	eachCause(t, causes, func(t *testing.T, m *testCA, c cause) {
+	eachCause(t, causes, func(t *testing.T, m *simulatedCA, c cause) {
 		first, second := m.victim("db"), m.victim("cache")
 		othersStay := m.streamsStay(1, 2)
 		repair := m.impair(c, m.Replicas[0])
@@ -196,7 +196,7 @@ func errIf(wrong bool, text string) error {
 
 // One replica may store the revocation before the outage stops them all.
 func TestNoReplicaHandsOverInAnOutageOfAll(t *testing.T) {
-	eachCause(t, causes, func(t *testing.T, m *testCA, c cause) {
+	eachCause(t, causes, func(t *testing.T, m *simulatedCA, c cause) {
 		leaf := m.victim("db")
 		stop := m.Always(m.noneBehind)
 		stay := m.streamsStay()
@@ -218,7 +218,7 @@ func TestABrieflySlowReplicaKeepsItsAgents(t *testing.T) {
 	delete(brief, "hanging key store")
 	brief["slow store"] = switching(storeOf, world.Slow)
 	brief["slow key store"] = switching(keysOf, world.Slow)
-	eachCause(t, brief, func(t *testing.T, m *testCA, c cause) {
+	eachCause(t, brief, func(t *testing.T, m *simulatedCA, c cause) {
 		defer m.Always(m.noneBehind)()
 		stay := m.streamsStay()
 		for i := range 3 {

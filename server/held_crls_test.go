@@ -31,7 +31,7 @@ func bySerial(leaf *x509.Certificate) *chanceryv1.Predicate {
 }
 
 // hasCritical returns a condition: each replica's critical findings about CRLs are those with the given IDs.
-func (m *testCA) hasCritical(want ...string) func() error {
+func (m *simulatedCA) hasCritical(want ...string) func() error {
 	return func() (err error) {
 		for i, s := range m.servers {
 			err = errors.Join(err, m.on(i, func() error {
@@ -52,7 +52,7 @@ func (m *testCA) hasCritical(want ...string) func() error {
 }
 
 // podsLackCRLs is a condition: no proxy has a CRL, so each accepts the workloads of any CA under the root.
-func (m *testCA) podsLackCRLs() error {
+func (m *simulatedCA) podsLackCRLs() error {
 	for _, v := range m.svids() {
 		if len(v.CRLs) > 0 {
 			return fmt.Errorf("a pod of %s has %d CRLs", m.Name, len(v.CRLs))
@@ -62,7 +62,7 @@ func (m *testCA) podsLackCRLs() error {
 }
 
 // reloadWith reloads every replica with more lines of config.
-func (m *testCA) reloadWith(lines ...string) {
+func (m *simulatedCA) reloadWith(lines ...string) {
 	m.configure(lines...)
 	for i, r := range m.Replicas {
 		r.WriteConfig()
@@ -79,7 +79,7 @@ func wantIncomplete(t *testing.T, resp *chanceryv1.RevokeResponse, held bool) {
 	}
 }
 
-func startUnderExternalRoot(w *world.World, config ...string) *testCA {
+func startUnderExternalRoot(w *world.World, config ...string) *simulatedCA {
 	return startFrom(w, issuerUnder(w, pkitest.New(w.T, "root", nil), "east"), append(config, "issuanceLog: log")...)
 }
 
@@ -140,7 +140,7 @@ func TestAHeldRevocationIsNoFindingOnceItsCertificatesHaveExpired(t *testing.T) 
 }
 
 // storeUnmarked stores a revocation without the mark, as releases before 0.9.0 did.
-func (m *testCA) storeUnmarked(p document.Predicate, until *time.Time) {
+func (m *simulatedCA) storeUnmarked(p document.Predicate, until *time.Time) {
 	m.Check(m.servers[0].state.authority.Change(m.T.Context(), func(d *document.Document) error {
 		r := document.Revocation{Predicate: p, Time: time.Now(), Actor: "test", Until: until}
 		_, err := d.Revoke(m.domain(), r, time.Now())
@@ -181,7 +181,7 @@ func TestAParentHoldsBackForItsFleet(t *testing.T) {
 				stop := parent.Always(func() error { return errors.Join(parent.podsLackCRLs(), east.podsLackCRLs()) })
 				parent.Check(someLine([]string{east.servers[0].distributor.Monitor.HeldAdvice()}, "the parent's config"))
 				leaf := must(east.issueTo("thief"))[0]
-				revoker := map[string]*testCA{"the parent": parent, "the cluster": east}[by]
+				revoker := map[string]*simulatedCA{"the parent": parent, "the cluster": east}[by]
 				wantIncomplete(t, revoker.revoke(&chanceryv1.Predicate{SpiffeId: leaf.URIs[0].String()}), true)
 				time.Sleep(10 * time.Second)
 				parent.startReplica(0)
@@ -200,7 +200,7 @@ func TestAParentHoldsBackForItsFleet(t *testing.T) {
 	}
 }
 
-func fleetUnderExternalRoot(w *world.World) (parent, east *testCA) {
+func fleetUnderExternalRoot(w *world.World) (parent, east *simulatedCA) {
 	parent = newCluster(w, "parent", 1)
 	parent.listClusters("", "east")
 	parent.createFrom(issuerUnder(w, pkitest.New(w.T, "root", nil), "company"))
@@ -236,7 +236,7 @@ func crlOf(ca *pkitest.CA, revoked ...*pkitest.CA) []byte {
 }
 
 // writeCRLFile writes ca-crl.pem beside the plugged-in files.
-func (m *testCA) writeCRLFile(crls ...[]byte) {
+func (m *simulatedCA) writeCRLFile(crls ...[]byte) {
 	for _, r := range m.Replicas {
 		m.Check(os.WriteFile(r.Path("ca/ca-crl.pem"), slices.Concat(crls...), 0o600))
 	}

@@ -21,7 +21,7 @@ import (
 // These tests cover what the clusters of a fleet have in common: federated bundles, and the IDs of machines.
 
 // admit adds a cluster with a join token, and runs it.
-func (s *testCA) admit(name string, config ...string) *testCA {
+func (s *simulatedCA) admit(name string, config ...string) *simulatedCA {
 	s.T.Helper()
 	d := s.install(name, 1, s.add(name, false))
 	d.configure(config...)
@@ -31,7 +31,7 @@ func (s *testCA) admit(name string, config ...string) *testCA {
 }
 
 // importPeer imports a bundle with one new root, and returns that root's ID.
-func (s *testCA) importPeer(domain string, sequence uint64) string {
+func (s *simulatedCA) importPeer(domain string, sequence uint64) string {
 	s.T.Helper()
 	root := pkitest.New(s.T, domain, nil).Cert
 	b := &spiffebundle.Bundle{Domain: must(trust.ParseDomain(domain)), Sequence: sequence, HasSequence: true}
@@ -42,14 +42,14 @@ func (s *testCA) importPeer(domain string, sequence uint64) string {
 	return pki.ID(root)
 }
 
-func (s *testCA) forgetPeer(domain string) error {
+func (s *simulatedCA) forgetPeer(domain string) error {
 	_, err := s.servers[0].federation.ImportTrust(s.asAdmin(),
 		&chanceryv1.ImportTrustRequest{TrustDomain: domain, Forget: true})
 	return err
 }
 
 // trustsPeer holds if the workload has exactly one root of a federated trust domain, or none for "".
-func (s *testCA) trustsPeer(domain, root string) func() error {
+func (s *simulatedCA) trustsPeer(domain, root string) func() error {
 	return func() error {
 		var have []string
 		for name, roots := range s.svid().Roots {
@@ -67,7 +67,7 @@ func (s *testCA) trustsPeer(domain, root string) func() error {
 }
 
 // lacksFinding holds if no replica has a finding with this code.
-func (s *testCA) lacksFinding(id string) func() error {
+func (s *simulatedCA) lacksFinding(id string) func() error {
 	return func() error {
 		if s.reports(id)() == nil {
 			return fmt.Errorf("%s reports %q", s.Name, s.allFindings())
@@ -76,7 +76,7 @@ func (s *testCA) lacksFinding(id string) func() error {
 	}
 }
 
-func (s *testCA) inheritFederation(on bool) {
+func (s *simulatedCA) inheritFederation(on bool) {
 	s.T.Helper()
 	_, err := s.servers[0].downstream.Commands.SetDefaults(s.T.Context(), "test",
 		&adminv1.SetFleetDefaultsRequest{InheritFederation: &on})
@@ -168,7 +168,7 @@ func TestACompromiseRotationNamesThePeersOfClusters(t *testing.T) {
 }
 
 // putMachine stores a machine with the path of an ID, or deletes it for "".
-func (s *testCA) putMachine(name, path string) {
+func (s *simulatedCA) putMachine(name, path string) {
 	s.T.Helper()
 	s.Check(s.servers[0].state.rows.Change(s.T.Context(), func(tx *rows.Tx) error {
 		tx.Share = 100
@@ -187,7 +187,7 @@ func TestTheParentNoticesOneIDForMachinesInTwoClusters(t *testing.T) {
 		parent := startParent(w, 2)
 		east := parent.admit("east")
 		west := parent.admit("west")
-		for _, c := range []*testCA{east, west} {
+		for _, c := range []*simulatedCA{east, west} {
 			c.putMachine("vm1", "/machine/vm1")
 			c.putMachine("own", "/machine/"+c.Name)
 			c.putMachine("web", "/ns/shop/sa/web") // these are meant to be shared

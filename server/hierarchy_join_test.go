@@ -28,13 +28,13 @@ import (
 
 const joinTokenTTL = 2 * time.Minute
 
-func (s *testCA) tryAdd(name string, replace bool) (*adminv1.AddDownstreamResponse, error) {
+func (s *simulatedCA) tryAdd(name string, replace bool) (*adminv1.AddDownstreamResponse, error) {
 	return s.servers[0].downstream.Commands.Add(s.T.Context(), "test", &adminv1.AddDownstreamRequest{
 		Name: name, Replace: replace, TokenLifetime: durationpb.New(joinTokenTTL), IssuerLifetime: durationpb.New(day),
 	})
 }
 
-func (s *testCA) add(name string, replace bool) *adminv1.AddDownstreamResponse {
+func (s *simulatedCA) add(name string, replace bool) *adminv1.AddDownstreamResponse {
 	s.T.Helper()
 	resp, err := s.tryAdd(name, replace)
 	s.Check(err)
@@ -42,24 +42,24 @@ func (s *testCA) add(name string, replace bool) *adminv1.AddDownstreamResponse {
 }
 
 // install creates a CA with the response of the command alone. It does not run yet.
-func (s *testCA) install(name string, replicas int, added *adminv1.AddDownstreamResponse) *testCA {
+func (s *simulatedCA) install(name string, replicas int, added *adminv1.AddDownstreamResponse) *simulatedCA {
 	d := newCluster(s.World, name, replicas)
 	d.followAdded(s, added)
 	d.create(must(x509.ParseCertificate(added.GetRoot())))
 	return d
 }
 
-func (s *testCA) followAdded(parent *testCA, added *adminv1.AddDownstreamResponse) {
+func (s *simulatedCA) followAdded(parent *simulatedCA, added *adminv1.AddDownstreamResponse) {
 	s.followWith(parent, added.GetPin(), "joinTokenFile", s.joinTokenFile())
 	s.putJoinToken(added.GetJoinToken())
 }
 
-func (s *testCA) joinTokenFile() string { return s.Path("join-token") }
+func (s *simulatedCA) joinTokenFile() string { return s.Path("join-token") }
 
-func (s *testCA) putJoinToken(token string) { s.Write("join-token", token+"\n") }
+func (s *simulatedCA) putJoinToken(token string) { s.Write("join-token", token+"\n") }
 
 // refused returns a condition: a cluster has no issuer, and its server names the reason.
-func (s *testCA) refused(reason string) func() error {
+func (s *simulatedCA) refused(reason string) func() error {
 	return func() error {
 		if err := s.servers[0].readiness.ready(); err == nil || !strings.Contains(err.Error(), reason) {
 			return fmt.Errorf("%s is not refused with %s: %v", s.Name, reason, err)
@@ -69,7 +69,7 @@ func (s *testCA) refused(reason string) func() error {
 }
 
 // signedTokens returns the source of a cluster's tokens for a parent.
-func (s *testCA) signedTokens(name, pin string) func(context.Context) (string, error) {
+func (s *simulatedCA) signedTokens(name, pin string) func(context.Context) (string, error) {
 	joined := func() bool { return s.state().Parent != nil }
 	return fleet.SignedTokens(name, s.joinTokenFile(), func() string { return pin }, joined, func() (*trust.BundleSigner, error) {
 		return document.OpenBundleKey(s.state().BundleKey, s.domain(), s.sealer)
@@ -122,7 +122,7 @@ func TestAJoinTokenAdmitsOneCA(t *testing.T) {
 		east := parent.install("east", 1, outdated)
 		other := parent.install("east-2nd", 1, added)
 		pin := added.GetPin()
-		call := func(s *testCA, name, pin string) error {
+		call := func(s *simulatedCA, name, pin string) error {
 			_, err := service.Joined.Authenticate(t.Context(), must(s.signedTokens(name, pin)(t.Context())))
 			return err
 		}

@@ -15,11 +15,11 @@ import (
 const fleetIssuer = "https://id.example"
 
 // startTokenFleet starts a new fleet whose parent has an OIDC issuer. jwt is the clusters' config group.
-func startTokenFleet(w *world.World, jwt string) (parent, east, west *testCA) {
+func startTokenFleet(w *world.World, jwt string) (parent, east, west *simulatedCA) {
 	parent = newCluster(w, "parent", 1)
 	parent.configure("jwt: {issuer: '" + fleetIssuer + "', discovery: {maxAge: 12s}}")
 	parent.runAsParent()
-	join := func(name string, replicas int) *testCA {
+	join := func(name string, replicas int) *simulatedCA {
 		d := parent.install(name, replicas, parent.add(name, false))
 		d.configure("jwt: " + jwt)
 		d.run()
@@ -32,7 +32,7 @@ func startTokenFleet(w *world.World, jwt string) (parent, east, west *testCA) {
 	return parent, east, west
 }
 
-func (s *testCA) token() (*world.JWT, error) {
+func (s *simulatedCA) token() (*world.JWT, error) {
 	text, err := s.pods[0].Workloads[0].FetchJWT(s.T.Context())
 	if err != nil {
 		return nil, err
@@ -41,14 +41,14 @@ func (s *testCA) token() (*world.JWT, error) {
 }
 
 // signingKey returns the ID of the active JWT key, or "".
-func (s *testCA) signingKey() string {
+func (s *simulatedCA) signingKey() string {
 	if k := s.state().JWTKeys.In(document.JWTActive); k != nil {
 		return k.ID
 	}
 	return ""
 }
 
-func (s *testCA) signsWithAnother(key string) func() error {
+func (s *simulatedCA) signsWithAnother(key string) func() error {
 	return func() error {
 		if now := s.signingKey(); now == key || now == "" {
 			return fmt.Errorf("%s has not replaced key %s: %v", s.Name, key, s.jwtKeys())
@@ -57,20 +57,20 @@ func (s *testCA) signsWithAnother(key string) func() error {
 	}
 }
 
-func (s *testCA) jwtKeys() *adminv1.JWTKeyList {
+func (s *simulatedCA) jwtKeys() *adminv1.JWTKeyList {
 	return must(s.servers[0].jwt.Admin().ListJWTKeys(s.asAdmin(), new(adminv1.ListJWTKeysRequest)))
 }
 
-func (s *testCA) rotateJWTKey() {
+func (s *simulatedCA) rotateJWTKey() {
 	must(s.servers[0].jwt.Admin().RotateJWTKey(s.asAdmin(), new(adminv1.RotateJWTKeyRequest)))
 }
 
 // taintJWTKey returns the CAs that have not confirmed the taint.
-func (s *testCA) taintJWTKey(id string) []string {
+func (s *simulatedCA) taintJWTKey(id string) []string {
 	return must(s.servers[0].jwt.Admin().TaintJWTKey(s.asAdmin(), &adminv1.TaintJWTKeyRequest{Id: id})).GetFleetBehind()
 }
 
-func (s *testCA) podHasKey(id string) bool {
+func (s *simulatedCA) podHasKey(id string) bool {
 	keys := s.pods[0].Workloads[0].JWTKeys()
 	if keys == nil {
 		return false
@@ -80,7 +80,7 @@ func (s *testCA) podHasKey(id string) bool {
 }
 
 // allAcceptTokens holds if each CA's pod accepts the others' tokens, and has the key that signs their next ones.
-func allAcceptTokens(all ...*testCA) func() error {
+func allAcceptTokens(all ...*simulatedCA) func() error {
 	return func() error {
 		for _, prover := range all {
 			token, err := prover.token()
@@ -99,9 +99,9 @@ func allAcceptTokens(all ...*testCA) func() error {
 	}
 }
 
-func lackKey(id string, all ...*testCA) func() error {
+func lackKey(id string, all ...*simulatedCA) func() error {
 	return func() error {
-		if i := slices.IndexFunc(all, func(s *testCA) bool { return s.podHasKey(id) }); i >= 0 {
+		if i := slices.IndexFunc(all, func(s *simulatedCA) bool { return s.podHasKey(id) }); i >= 0 {
 			return fmt.Errorf("%s still accepts key %s", all[i].Name, id)
 		}
 		return nil
@@ -112,7 +112,7 @@ func TestJWTSVIDsStayValidInTheFleetThroughKeyRotations(t *testing.T) {
 	t.Parallel()
 	inWorld(t, func(t *testing.T, w *world.World) {
 		parent, east, west := startTokenFleet(w, "{}")
-		all := []*testCA{parent, east, west}
+		all := []*simulatedCA{parent, east, west}
 		sequence := parent.state().Sequence()
 		stop := w.Always(allAcceptTokens(all...))
 		var old []string
@@ -148,7 +148,7 @@ func TestANewJWTKeyWaitsUntilItHasArrived(t *testing.T) {
 		parent.rotateJWTKey()
 		west.rotateJWTKey()
 		time.Sleep(4 * time.Minute)
-		for s, want := range map[*testCA]string{east: "other clusters", parent: "cluster west", west: "the parent"} {
+		for s, want := range map[*simulatedCA]string{east: "other clusters", parent: "cluster west", west: "the parent"} {
 			if keys := s.jwtKeys().GetKeys(); !slices.Equal(keys[len(keys)-1].GetWaitingForFleet(), []string{want}) {
 				t.Errorf("%s does not wait for %s: %v", s.Name, want, keys)
 			}
@@ -170,7 +170,7 @@ func TestATaintedJWTKeyLeavesTheWholeFleet(t *testing.T) {
 	t.Parallel()
 	inWorld(t, func(t *testing.T, w *world.World) {
 		parent, east, west := startTokenFleet(w, "{}")
-		for _, c := range []struct{ at, of *testCA }{{east, east}, {parent, east}, {parent, parent}} {
+		for _, c := range []struct{ at, of *simulatedCA }{{east, east}, {parent, east}, {parent, parent}} {
 			key := c.of.signingKey()
 			if behind := c.at.taintJWTKey(key); len(behind) > 0 {
 				t.Errorf("the taint at %s of the key of %s has not reached %q", c.at.Name, c.of.Name, behind)
@@ -182,7 +182,7 @@ func TestATaintedJWTKeyLeavesTheWholeFleet(t *testing.T) {
 		west.Uplink.Set(world.Hanging)
 		time.Sleep(time.Second)
 		for _, c := range []struct {
-			at, of *testCA
+			at, of *simulatedCA
 			behind string
 		}{{east, east, "other clusters"}, {parent, west, "cluster west"}, {parent, parent, "cluster west"}} {
 			key := c.of.signingKey()

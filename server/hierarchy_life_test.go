@@ -58,7 +58,7 @@ func TestAClusterIsAddedInEachPhaseOfAMigration(t *testing.T) {
 	}
 }
 
-func (s *testCA) setLifetime(cluster string, d time.Duration) {
+func (s *simulatedCA) setLifetime(cluster string, d time.Duration) {
 	s.T.Helper()
 	_, err := s.servers[0].downstream.Commands.Set(s.T.Context(), "test",
 		&adminv1.SetDownstreamRequest{Name: cluster, IssuerLifetime: durationpb.New(d)})
@@ -66,7 +66,7 @@ func (s *testCA) setLifetime(cluster string, d time.Duration) {
 }
 
 // issuerLasts holds if the active issuer was signed for a lifetime.
-func (s *testCA) issuerLasts(want time.Duration) func() error {
+func (s *simulatedCA) issuerLasts(want time.Duration) func() error {
 	return func() error {
 		issuer := must(s.document().Active(s.domain(), document.KindIssuer))
 		if got := must(issuer.X509()).NotAfter.Sub(issuer.Created); (got - want).Abs() > 5*time.Second {
@@ -164,7 +164,7 @@ func TestAForgottenClustersRecordGoesButItsKeyStaysRefused(t *testing.T) {
 }
 
 // joinFromFiles gives a running CA the values of a parent. Its plugged-in files become the previous source.
-func (s *testCA) joinFromFiles(parent *testCA) {
+func (s *simulatedCA) joinFromFiles(parent *simulatedCA) {
 	s.Previous = s.Source
 	s.Source = nil
 	s.followAdded(parent, parent.add(s.Name, false))
@@ -179,7 +179,7 @@ func TestClustersThatShareARootJoinWithoutLoss(t *testing.T) {
 		parent := startParent(w, 1)
 		east := newCluster(w, "east", 2)
 		west := newCluster(w, "west", 2)
-		for _, c := range []*testCA{east, west} {
+		for _, c := range []*simulatedCA{east, west} {
 			c.createFrom(issuerUnder(w, offline, c.Name))
 			c.run()
 		}

@@ -40,7 +40,7 @@ func TestNoClusterStretchesTheDeadline(t *testing.T) {
 				parent := startParent(w, 2, "east", "west")
 				east := parent.join("east", 2)
 				west := parent.join("west", 1)
-				all := []*testCA{parent, east, west}
+				all := []*simulatedCA{parent, east, west}
 				old := parent.activeRoot()
 				for _, s := range all[:2] {
 					if s == east || c.alsoTheParent {
@@ -58,7 +58,7 @@ func TestNoClusterStretchesTheDeadline(t *testing.T) {
 	}
 }
 
-func (s *testCA) requestIssuer(cluster, account string) error {
+func (s *simulatedCA) requestIssuer(cluster, account string) error {
 	request := must(x509.CreateCertificateRequest(rand.Reader, new(x509.CertificateRequest),
 		must(ca.GenerateKey(ca.P256))))
 	_, err := client.NewParent(s.callAs(cluster, "chancery", account)).SignUnder(s.T.Context(), request, s.activeRoot())
@@ -155,7 +155,7 @@ func TestEveryClusterFollowsToAnMLDSARoot(t *testing.T) {
 		parent.roll()
 		west := parent.join("west", 1)
 		parent.Within(time.Minute, allAccept(parent, east, west))
-		for _, s := range []*testCA{east, west} {
+		for _, s := range []*simulatedCA{east, west} {
 			for _, c := range slices.Concat(s.svid().OwnRoots(), s.svid().Chain) {
 				if kind, err := ca.TypeOf(c.PublicKey); err != nil || kind != ca.MLDSA65 {
 					t.Errorf("in %s, the key of %q is %v (%v)", s.Name, c.Subject, kind, err)

@@ -10,7 +10,7 @@ import (
 )
 
 func TestARevocationIsIncompleteWhileAForgottenClustersIssuerIsValid(t *testing.T) {
-	inHierarchy(t, false, func(t *testing.T, parent, east, west *testCA) {
+	inHierarchy(t, false, func(t *testing.T, parent, east, west *simulatedCA) {
 		must(parent.servers[0].downstream.Commands.Forget(t.Context(), "test", "west"))
 		reported := parent.reports("downstream.forgotten", "west")
 		if reported() == nil {

@@ -33,7 +33,7 @@ func withPathLen(n int) func(*pkitest.Spec) {
 }
 
 // startParentFrom starts a CA that has no clusters yet.
-func startParentFrom(w *world.World, from *world.Source) *testCA {
+func startParentFrom(w *world.World, from *world.Source) *simulatedCA {
 	s := newCluster(w, "parent", 1)
 	s.configure("siblings: []")
 	s.createFrom(from)
@@ -45,7 +45,7 @@ func startParentFrom(w *world.World, from *world.Source) *testCA {
 }
 
 // addCluster adds a cluster with a join token, and waits until its pod works.
-func (s *testCA) addCluster(name string) *testCA {
+func (s *simulatedCA) addCluster(name string) *simulatedCA {
 	s.T.Helper()
 	d := s.install(name, 1, s.add(name, false))
 	d.run()
@@ -54,7 +54,7 @@ func (s *testCA) addCluster(name string) *testCA {
 }
 
 // importIntermediate has an offline root sign the pending request, with a path length of the admin's choice.
-func (s *testCA) importIntermediate(from *world.Source, pathLen int) error {
+func (s *simulatedCA) importIntermediate(from *world.Source, pathLen int) error {
 	ctx := s.T.Context()
 	a := s.servers[0].state.authority
 	from.MinPathLen = pathLen
@@ -63,7 +63,7 @@ func (s *testCA) importIntermediate(from *world.Source, pathLen int) error {
 }
 
 // useSource adds a source to the config, and returns the request for a rotation to its root.
-func (s *testCA) useSource(to *world.Source) planner.Request {
+func (s *simulatedCA) useSource(to *world.Source) planner.Request {
 	s.Source, s.Previous = to, s.Source
 	s.supply(to)
 	s.roll()
@@ -76,7 +76,7 @@ func (s *testCA) useSource(to *world.Source) planner.Request {
 }
 
 // underIntermediate holds if a cluster's pod has a certificate below the parent's active issuer.
-func (s *testCA) underIntermediate() error {
+func (s *simulatedCA) underIntermediate() error {
 	chain := s.svid().Chain
 	if want := s.parent.activeIssuer(); len(chain) < 2 || fmt.Sprintf("%x", chain[1].AuthorityKeyId) != want {
 		return fmt.Errorf("the pod of %s is not below issuer %s; findings %q", s.Name, want, s.allFindings())
@@ -84,7 +84,7 @@ func (s *testCA) underIntermediate() error {
 	return nil
 }
 
-func noFindings(clusters ...*testCA) func() error {
+func noFindings(clusters ...*simulatedCA) func() error {
 	return func() error {
 		for _, s := range clusters {
 			if all := s.findings(0, "parent.", "downstream.", "crl."); len(all) > 0 {
@@ -170,7 +170,7 @@ func TestARevocationCrossesClustersBelowAnIntermediate(t *testing.T) {
 				return e.SerialNumber.Cmp(leaf.SerialNumber) == 0
 			})
 		}
-		for _, s := range []*testCA{parent, west} {
+		for _, s := range []*simulatedCA{parent, west} {
 			s.Within(10*time.Second, func() error {
 				if !slices.ContainsFunc(s.svid().CRLs, lists) {
 					return fmt.Errorf("the pod of %s accepts the revoked certificate: %v", s.Name, resp)

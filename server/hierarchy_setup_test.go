@@ -25,27 +25,27 @@ import (
 const hierarchyTTL = 4 * time.Minute
 
 // newCluster returns a CA without a state. Several CAs of one cluster have names such as east and east-2nd.
-func newCluster(w *world.World, name string, replicas int) *testCA {
+func newCluster(w *world.World, name string, replicas int) *simulatedCA {
 	s := newCA(w, name, replicas, "issuanceLog: log",
 		fmt.Sprintf("profile: {defaultTTL: %s, maxTTL: %[1]s}", hierarchyTTL))
 	s.issuerTTL = 7 * day
-	s.gatePhases()
+	s.preparePhaseHolds()
 	return s
 }
 
-func (s *testCA) cluster() string {
+func (s *simulatedCA) cluster() string {
 	name, _, _ := strings.Cut(s.Name, "-")
 	return name
 }
 
 // startParent starts a parent CA whose config lists some clusters.
-func startParent(w *world.World, replicas int, clusters ...string) *testCA {
+func startParent(w *world.World, replicas int, clusters ...string) *simulatedCA {
 	s := newCluster(w, "parent", replicas)
 	s.runAsParent(clusters...)
 	return s
 }
 
-func (s *testCA) runAsParent(clusters ...string) {
+func (s *simulatedCA) runAsParent(clusters ...string) {
 	if len(clusters) > 0 {
 		s.listClusters("", clusters...)
 	}
@@ -54,7 +54,7 @@ func (s *testCA) runAsParent(clusters ...string) {
 }
 
 // listClusters puts downstream clusters into the config. They all use the same service account.
-func (s *testCA) listClusters(downstreamAccount string, names ...string) {
+func (s *simulatedCA) listClusters(downstreamAccount string, names ...string) {
 	all := []string{s.ClusterConfig(world.Cluster, "")}
 	for _, name := range names {
 		all = append(all, s.ClusterConfig(name, fmt.Sprintf("downstreamAccount: %q", downstreamAccount)))
@@ -64,14 +64,14 @@ func (s *testCA) listClusters(downstreamAccount string, names ...string) {
 			"{identity: 'spiffe://cluster.local/ns/chancery/sa/other', maxLifetime: 168h}]")
 }
 
-func (s *testCA) pin() string { return s.servers[0].distributor.ServerPin() }
+func (s *simulatedCA) pin() string { return s.servers[0].distributor.ServerPin() }
 
 // follow puts a parent into the config. Without a pin, the servers only get their issuers from it.
-func (s *testCA) follow(parent *testCA, pin string) {
+func (s *simulatedCA) follow(parent *simulatedCA, pin string) {
 	s.followWith(parent, pin, "tokenFile", s.TokenFile(world.IssuerAccount))
 }
 
-func (s *testCA) followWith(parent *testCA, pin, tokenKey, tokenFile string) {
+func (s *simulatedCA) followWith(parent *simulatedCA, pin, tokenKey, tokenFile string) {
 	s.parent = parent
 	s.Config["parent"] = fmt.Sprintf(
 		"{lifetime: %s, chancery: {server: %q, cluster: %s, %s: %q, serverRoots: %q, bundleKey: %q}}",
@@ -79,7 +79,7 @@ func (s *testCA) followWith(parent *testCA, pin, tokenKey, tokenFile string) {
 }
 
 // newDownstream creates a CA under the parent's current roots. It does not run yet.
-func (s *testCA) newDownstream(name string, replicas int) *testCA {
+func (s *simulatedCA) newDownstream(name string, replicas int) *simulatedCA {
 	d := newCluster(s.World, name, replicas)
 	d.issuerTTL = s.issuerTTL
 	d.follow(s, s.pin())
@@ -88,7 +88,7 @@ func (s *testCA) newDownstream(name string, replicas int) *testCA {
 }
 
 // join starts a downstream server that follows the parent.
-func (s *testCA) join(name string, replicas int) *testCA {
+func (s *simulatedCA) join(name string, replicas int) *simulatedCA {
 	s.T.Helper()
 	d := s.newDownstream(name, replicas)
 	d.run()
@@ -96,21 +96,21 @@ func (s *testCA) join(name string, replicas int) *testCA {
 	return d
 }
 
-func (s *testCA) run() {
+func (s *simulatedCA) run() {
 	s.T.Helper()
 	s.startReplicas()
 	s.runPod()
 }
 
 // runPod starts the cluster's pod, and waits for its SVID.
-func (s *testCA) runPod() {
+func (s *simulatedCA) runPod() {
 	s.T.Helper()
 	s.startPod(s.cluster())
 	s.Within(time.Minute, s.podsWork)
 }
 
 // leader waits for a leader, and returns its index.
-func (s *testCA) leader() int {
+func (s *simulatedCA) leader() int {
 	s.T.Helper()
 	var all []int
 	s.Within(time.Minute, func() error {
@@ -123,7 +123,7 @@ func (s *testCA) leader() int {
 }
 
 // killLeader kills the leader, and starts it again after its lease has expired.
-func (s *testCA) killLeader() {
+func (s *simulatedCA) killLeader() {
 	s.T.Helper()
 	i := s.leader()
 	s.Replicas[i].Kill()
@@ -132,19 +132,19 @@ func (s *testCA) killLeader() {
 	s.Within(time.Minute, s.readyAt(i))
 }
 
-func (s *testCA) rotate(q planner.Request) {
+func (s *simulatedCA) rotate(q planner.Request) {
 	s.T.Helper()
 	q.Kind = document.KindRoot
 	s.Check(s.rotateAt(0, q))
 }
 
-func (s *testCA) command(c controller.Change) {
+func (s *simulatedCA) command(c controller.Change) {
 	s.T.Helper()
 	s.Check(s.changeAt(0, c))
 }
 
 // isCurrent holds if the parent knows that this server has applied everything.
-func (s *testCA) isCurrent() error {
+func (s *simulatedCA) isCurrent() error {
 	all := s.parent.servers[0].downstream.Clusters.List()
 	for _, c := range all {
 		if c.GetName() == s.cluster() && c.GetCurrent() && c.GetSigningRoot() != "" {
@@ -155,7 +155,7 @@ func (s *testCA) isCurrent() error {
 }
 
 // distrust holds if the given root is absent from every cluster's state and workloads.
-func distrust(root string, clusters ...*testCA) func() error {
+func distrust(root string, clusters ...*simulatedCA) func() error {
 	return func() error {
 		for _, s := range clusters {
 			v := s.svid()
@@ -170,7 +170,7 @@ func distrust(root string, clusters ...*testCA) func() error {
 }
 
 // settled holds if no cluster rotates, and all have only the first one's root and accept each other.
-func settled(clusters ...*testCA) func() error {
+func settled(clusters ...*simulatedCA) func() error {
 	return func() error {
 		root := clusters[0].activeRoot()
 		for _, s := range clusters {
@@ -186,12 +186,12 @@ func settled(clusters ...*testCA) func() error {
 }
 
 // asAdmin returns the context of an admin's call.
-func (s *testCA) asAdmin() context.Context {
+func (s *simulatedCA) asAdmin() context.Context {
 	return access.WithCaller(s.T.Context(), access.Caller{Name: "test", Role: roles.Admin})
 }
 
 // revoke revokes what a predicate selects, and waits as the command does.
-func (s *testCA) revoke(p *chanceryv1.Predicate) *chanceryv1.RevokeResponse {
+func (s *simulatedCA) revoke(p *chanceryv1.Predicate) *chanceryv1.RevokeResponse {
 	s.T.Helper()
 	resp, err := s.servers[0].distributor.Admin.Revoke(s.asAdmin(),
 		&chanceryv1.RevokeRequest{Predicate: p, Wait: durationpb.New(10 * time.Second)})
@@ -200,7 +200,7 @@ func (s *testCA) revoke(p *chanceryv1.Predicate) *chanceryv1.RevokeResponse {
 }
 
 // enforceCRLs revokes a certificate, so that every workload needs the CRL of each issuer from then on.
-func enforceCRLs(clusters ...*testCA) {
+func enforceCRLs(clusters ...*simulatedCA) {
 	parent := clusters[0]
 	parent.revoke(&chanceryv1.Predicate{Serial: "0badc0de"})
 	for _, s := range clusters {

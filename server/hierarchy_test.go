@@ -22,7 +22,7 @@ import (
 // These tests run a parent CA and downstream servers that follow it, each with an agent, on simulated time.
 
 // inHierarchy runs a test with a parent and the clusters east and west. A long one runs only in the full suite.
-func inHierarchy(t *testing.T, long bool, test func(t *testing.T, parent, east, west *testCA)) {
+func inHierarchy(t *testing.T, long bool, test func(t *testing.T, parent, east, west *simulatedCA)) {
 	if long {
 		onlyInFullSuite(t)
 	}
@@ -42,7 +42,7 @@ func migrationTo(domain string, share int) planner.Request {
 var urgently = planner.Request{Reason: document.ReasonNow}
 
 // inDomain returns a condition: the agents' SVIDs are in a trust domain.
-func inDomain(domain string, sites ...*testCA) func() error {
+func inDomain(domain string, sites ...*simulatedCA) func() error {
 	return func() error {
 		for _, s := range sites {
 			if id := s.svid().ID(); id.Host != domain {
@@ -54,7 +54,7 @@ func inDomain(domain string, sites ...*testCA) func() error {
 }
 
 // checkNoOverrides fails if the last rotation of a site passed a gate without evidence.
-func checkNoOverrides(t *testing.T, sites ...*testCA) {
+func checkNoOverrides(t *testing.T, sites ...*simulatedCA) {
 	t.Helper()
 	for _, s := range sites {
 		if past := s.state().Past[0]; past.Outcome != document.OutcomeDone || len(past.Overrides) > 0 {
@@ -64,8 +64,8 @@ func checkNoOverrides(t *testing.T, sites ...*testCA) {
 }
 
 func TestOneCommandRotatesTheRootOfEveryCluster(t *testing.T) {
-	inHierarchy(t, false, func(t *testing.T, parent, east, west *testCA) {
-		all := []*testCA{parent, east, west}
+	inHierarchy(t, false, func(t *testing.T, parent, east, west *simulatedCA) {
+		all := []*simulatedCA{parent, east, west}
 		old := parent.activeRoot()
 		enforceCRLs(all...)
 		defer parent.Always(allAccept(all...))()
@@ -81,8 +81,8 @@ func TestOneCommandRotatesTheRootOfEveryCluster(t *testing.T) {
 }
 
 func TestTheParentsGateNamesTheClusterAndThePod(t *testing.T) {
-	inHierarchy(t, true, func(t *testing.T, parent, east, west *testCA) {
-		all := []*testCA{parent, east, west}
+	inHierarchy(t, true, func(t *testing.T, parent, east, west *simulatedCA) {
+		all := []*simulatedCA{parent, east, west}
 		old := parent.activeRoot()
 		defer parent.Always(allAccept(all...))()
 		must(west.issueTo("batch"))
@@ -97,8 +97,8 @@ func TestTheParentsGateNamesTheClusterAndThePod(t *testing.T) {
 }
 
 func TestOneCommandMigratesEveryCluster(t *testing.T) {
-	inHierarchy(t, true, func(t *testing.T, parent, east, west *testCA) {
-		all := []*testCA{parent, east, west}
+	inHierarchy(t, true, func(t *testing.T, parent, east, west *simulatedCA) {
+		all := []*simulatedCA{parent, east, west}
 		enforceCRLs(all...)
 		defer parent.Always(allAccept(all...))()
 		parent.rotate(migrationTo("mesh.example", 0))
@@ -119,8 +119,8 @@ func TestOneCommandMigratesEveryCluster(t *testing.T) {
 }
 
 func TestEveryClusterFollowsAnAbortAndARollback(t *testing.T) {
-	inHierarchy(t, true, func(t *testing.T, parent, east, west *testCA) {
-		all := []*testCA{parent, east, west}
+	inHierarchy(t, true, func(t *testing.T, parent, east, west *simulatedCA) {
+		all := []*simulatedCA{parent, east, west}
 		old := parent.activeRoot()
 		enforceCRLs(all...)
 		defer parent.Always(allAccept(all...))()
@@ -154,7 +154,7 @@ func TestLeadersAreKilledInEachPhaseOnBothSides(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			inWorld(t, func(t *testing.T, w *world.World) {
 				parent := startParent(w, 2, "east", "west")
-				all := []*testCA{parent, parent.join("east", 2), parent.join("west", 2)}
+				all := []*simulatedCA{parent, parent.join("east", 2), parent.join("west", 2)}
 				old := parent.activeRoot()
 				enforceCRLs(all...)
 				defer parent.Always(allAccept(all...))()
@@ -192,8 +192,8 @@ func TestLeadersAreKilledInEachPhaseOnBothSides(t *testing.T) {
 }
 
 func TestAStolenKeyLeavesConnectedClustersWithinAMinute(t *testing.T) {
-	inHierarchy(t, false, func(t *testing.T, parent, east, west *testCA) {
-		all := []*testCA{parent, east, west}
+	inHierarchy(t, false, func(t *testing.T, parent, east, west *simulatedCA) {
+		all := []*simulatedCA{parent, east, west}
 		old := parent.activeRoot()
 		stolen := must(east.issueTo("thief")) // signed by east's issuer, and never renewed
 		north := parent.join("north", 1)
@@ -226,8 +226,8 @@ func TestAStolenKeyLeavesConnectedClustersWithinAMinute(t *testing.T) {
 }
 
 func TestRetireAtTheParentRemovesAStolenRootEverywhere(t *testing.T) {
-	inHierarchy(t, true, func(t *testing.T, parent, east, west *testCA) {
-		all := []*testCA{parent, east, west}
+	inHierarchy(t, true, func(t *testing.T, parent, east, west *simulatedCA) {
+		all := []*simulatedCA{parent, east, west}
 		old := parent.activeRoot()
 		must(east.issueTo("batch"))
 		parent.rotate(planner.Request{Reason: document.ReasonCompromised})
@@ -239,8 +239,8 @@ func TestRetireAtTheParentRemovesAStolenRootEverywhere(t *testing.T) {
 }
 
 func TestACompromisePreemptsARotationInEveryCluster(t *testing.T) {
-	inHierarchy(t, true, func(t *testing.T, parent, east, west *testCA) {
-		all := []*testCA{parent, east, west}
+	inHierarchy(t, true, func(t *testing.T, parent, east, west *simulatedCA) {
+		all := []*simulatedCA{parent, east, west}
 		defer parent.Always(allAccept(all...))()
 		for i, q := range []planner.Request{
 			{Reason: document.ReasonRequested}, migrationTo("a.example", 50), migrationTo("b.example", phases.All),
@@ -262,7 +262,7 @@ func TestARevocationReachesEveryClusterWithinTenSeconds(t *testing.T) {
 		parent := startParent(w, 2, "east", "west")
 		east := parent.join("east", 2)
 		west := parent.join("west", 1)
-		all := []*testCA{parent, east, west}
+		all := []*simulatedCA{parent, east, west}
 		defer parent.Always(allAccept(all...))()
 		rejected := func(chain []*x509.Certificate) func() error {
 			return func() error {
@@ -385,7 +385,7 @@ func TestARenewedIssuerWaitsUntilEveryClusterHasItsCRL(t *testing.T) {
 }
 
 func TestAForgottenClusterHoldsNothing(t *testing.T) {
-	inHierarchy(t, true, func(t *testing.T, parent, east, west *testCA) {
+	inHierarchy(t, true, func(t *testing.T, parent, east, west *simulatedCA) {
 		old := parent.activeRoot()
 		service := parent.servers[0].downstream
 		must(west.issueTo("batch"))
@@ -517,7 +517,7 @@ func TestTheValuesOfAnotherParentCanBeUndone(t *testing.T) {
 		east.Within(time.Minute, east.reports("parent.unfollowed", "`siblings: []`"))
 		east.Check(settled(production, east)())
 		east.configure("siblings: []")
-		for _, parent := range []*testCA{staging, production} {
+		for _, parent := range []*simulatedCA{staging, production} {
 			east.follow(parent, parent.pin())
 			east.roll()
 			parent.Within(4*hierarchyTTL, settled(parent, east), east.isCurrent, allAccept(parent, east))
@@ -536,7 +536,7 @@ func TestAParentOfAHundredClusters(t *testing.T) {
 			names = append(names, fmt.Sprint("c", i))
 		}
 		parent := startParent(w, 1, names...)
-		all := []*testCA{parent}
+		all := []*simulatedCA{parent}
 		old := parent.activeRoot()
 		for _, name := range names {
 			all = append(all, parent.newDownstream(name, 1))
@@ -544,7 +544,7 @@ func TestAParentOfAHundredClusters(t *testing.T) {
 		}
 		first := all[1]
 		last := all[100]
-		for _, s := range []*testCA{first, last} {
+		for _, s := range []*simulatedCA{first, last} {
 			s.runPod()
 		}
 		for _, s := range all[1:] {
@@ -565,7 +565,7 @@ func TestAParentOfAHundredClusters(t *testing.T) {
 }
 
 func TestTheStreamOfADownstreamServerEndsWithItsAccess(t *testing.T) {
-	inHierarchy(t, false, func(t *testing.T, parent, _, _ *testCA) {
+	inHierarchy(t, false, func(t *testing.T, parent, _, _ *simulatedCA) {
 		service := parent.servers[0].downstream
 		connected := func(want ...string) func() error {
 			return func() error {

@@ -21,13 +21,13 @@ import (
 
 // These tests check that neither side of a hierarchy reports more than it knows.
 
-func (s *testCA) listDownstream() *adminv1.ListDownstreamResponse {
+func (s *simulatedCA) listDownstream() *adminv1.ListDownstreamResponse {
 	server := s.servers[s.leader()]
 	return must(server.downstream.Admin(server.follower).ListDownstream(s.asAdmin(), nil))
 }
 
 // connectedToParent returns a condition: a cluster's own status says whether it is connected.
-func (s *testCA) connectedToParent(want bool) func() error {
+func (s *simulatedCA) connectedToParent(want bool) func() error {
 	return func() error {
 		p := s.listDownstream().GetParent()
 		pending := health.Pending(must(status.StateOf(must(s.servers[s.leader()].report.Status("test")))))

@@ -41,7 +41,7 @@ type istioSidecar struct {
 	crls   atomic.Pointer[[]*x509.RevocationList]
 }
 
-func (m *testCA) istioSidecar() *istioSidecar {
+func (m *simulatedCA) istioSidecar() *istioSidecar {
 	s := &istioSidecar{name: m.Name}
 	s.crls.Store(new([]*x509.RevocationList))
 	for _, server := range slices.Backward(m.servers) {
@@ -124,7 +124,7 @@ func (s *istioSidecar) withdrawn(why string) func() error {
 }
 
 // sidecarsAccept returns a condition: each sidecar accepts the SVID of each CA's first pod.
-func sidecarsAccept(sidecars []*istioSidecar, all ...*testCA) func() error {
+func sidecarsAccept(sidecars []*istioSidecar, all ...*simulatedCA) func() error {
 	return func() (err error) {
 		for _, m := range all {
 			for _, s := range sidecars {
@@ -136,7 +136,7 @@ func sidecarsAccept(sidecars []*istioSidecar, all ...*testCA) func() error {
 }
 
 // istioSidecars gives each site a sidecar that must accept all their agents from now on.
-func istioSidecars(sites ...*testCA) (all []*istioSidecar, enforce func() error) {
+func istioSidecars(sites ...*simulatedCA) (all []*istioSidecar, enforce func() error) {
 	for _, s := range sites {
 		all = append(all, s.istioSidecar())
 	}
@@ -150,7 +150,7 @@ func istioSidecars(sites ...*testCA) (all []*istioSidecar, enforce func() error)
 }
 
 func TestSidecarsOfEveryClusterEnforceRevocation(t *testing.T) {
-	inHierarchy(t, false, func(t *testing.T, parent, east, west *testCA) {
+	inHierarchy(t, false, func(t *testing.T, parent, east, west *simulatedCA) {
 		sidecars, enforce := istioSidecars(parent, east, west)
 		for _, s := range sidecars {
 			if crls := s.source.Current(); !crls.SidecarsOnRevocation || crls.Sidecars != "" || s.source.Loading() {
@@ -180,13 +180,13 @@ func TestNewIssuersAndRootsWaitForTheSidecarsOfEveryCluster(t *testing.T) {
 				west := parent.join("west", 1)
 				parent.issuerTTL = time.Hour
 				east := parent.join("east", 1)
-				home := map[string]*testCA{"parent": parent, "east": east, "west": west}[with]
+				home := map[string]*simulatedCA{"parent": parent, "east": east, "west": west}[with]
 				sidecar := home.istioSidecar()
 				enforceCRLs(parent, east, west)
 				parent.Within(propagation+10*time.Second, sidecar.enforces)
 				defer parent.Always(sidecar.enforces)()
 				defer parent.Always(sidecarsAccept([]*istioSidecar{sidecar}, parent, east, west))()
-				replaces := func(s *testCA) func() error {
+				replaces := func(s *simulatedCA) func() error {
 					old := s.activeIssuer()
 					return func() error {
 						if s.activeIssuer() == old {
@@ -214,7 +214,7 @@ func TestNewIssuersAndRootsWaitForTheSidecarsOfEveryCluster(t *testing.T) {
 }
 
 func TestSidecarsGetNoCRLsWhileAClusterIsUnaccountedFor(t *testing.T) {
-	inHierarchy(t, true, func(t *testing.T, parent, east, west *testCA) {
+	inHierarchy(t, true, func(t *testing.T, parent, east, west *simulatedCA) {
 		sidecars, enforce := istioSidecars(parent, east, west)
 		enforceCRLs(parent, east, west)
 		parent.Within(propagation+10*time.Second, enforce)
@@ -264,7 +264,7 @@ func TestASiblingsNewIssuerWaitsForSidecars(t *testing.T) {
 		stop := west.Always(func() error {
 			return errors.Join(sidecar.enforces(), sidecarsAccept([]*istioSidecar{sidecar}, east, west)())
 		})
-		for m, issuer := range map[*testCA]*world.Source{east: next, west: own} {
+		for m, issuer := range map[*simulatedCA]*world.Source{east: next, west: own} {
 			time.Sleep(propagation)
 			m.supply(issuer)
 			m.Within(propagation+2*time.Minute, m.signsWith(issuer))

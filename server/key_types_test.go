@@ -22,7 +22,7 @@ func keyTypesOf(chain ...*x509.Certificate) string {
 }
 
 // hasKeyTypes returns a condition: these are the key types of the server's certificate, a pod's, its issuer and the root.
-func (m *testCA) hasKeyTypes(want string) func() error {
+func (m *simulatedCA) hasKeyTypes(want string) func() error {
 	return func() error {
 		own := m.servers[0].state.own()
 		if own == nil || m.svid() == nil {

@@ -33,7 +33,7 @@ func requestFor(key crypto.Signer) []byte {
 
 func TestMintRefusesPower(t *testing.T) {
 	t.Parallel()
-	w := &teamWorld{remoteServer: startRemote(t, teamScopes+"jwt: {}\nbrokers: ["+local+"/proxy]\n")}
+	w := &twoTeams{remoteServer: startRemote(t, teamScopes+"jwt: {}\nbrokers: ["+local+"/proxy]\n")}
 	w.populate()
 	conn := w.socket()
 	must(chanceryv1.NewAdminClient(conn).Revoke(t.Context(),

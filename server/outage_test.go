@@ -27,14 +27,14 @@ func eachFault(t *testing.T, test func(*testing.T, *world.World, world.Fault)) {
 }
 
 // newOutageCA creates a CA whose keys are in a KMS. Nothing runs yet.
-func newOutageCA(w *world.World, replicas int, config ...string) *testCA {
+func newOutageCA(w *world.World, replicas int, config ...string) *simulatedCA {
 	m := newCA(w, "ca", replicas, append(config, "jwt: {}")...)
 	m.createFrom(w.NewSource("key-store", "kms"))
 	return m
 }
 
 // start starts the replicas and a pod, and lets them settle.
-func (m *testCA) start() {
+func (m *simulatedCA) start() {
 	m.T.Helper()
 	m.startReplicas()
 	m.startPod("web")
@@ -43,17 +43,17 @@ func (m *testCA) start() {
 }
 
 // moveReplicas starts the replicas at new addresses.
-func (m *testCA) moveReplicas() {
+func (m *simulatedCA) moveReplicas() {
 	for i, r := range m.Replicas {
 		r.Move()
 		m.startReplica(i)
 	}
 }
 
-func (m *testCA) svidExpiry() time.Time { return m.svid().Leaf().NotAfter }
+func (m *simulatedCA) svidExpiry() time.Time { return m.svid().Leaf().NotAfter }
 
 // recovers checks that everything works again within a time, and keeps working past the leases and heartbeats.
-func (m *testCA) recovers(limit time.Duration) {
+func (m *simulatedCA) recovers(limit time.Duration) {
 	m.T.Helper()
 	all := []func() error{m.ready, m.podsWork, m.podsHaveCRLs, m.issues, m.signsJWTs}
 	m.Within(limit, all...)
@@ -64,7 +64,7 @@ func (m *testCA) recovers(limit time.Duration) {
 const shortIssuer = 2 * time.Hour
 
 // beforeRenewal starts a CA whose issuer is five minutes from its renewal: the worst time for an outage.
-func beforeRenewal(w *world.World, replicas int, lifetime time.Duration) *testCA {
+func beforeRenewal(w *world.World, replicas int, lifetime time.Duration) *simulatedCA {
 	var config []string
 	if lifetime != ca.DefaultIssuerTTL {
 		config = append(config, fmt.Sprintf("lifetimes: {issuer: %s}", lifetime))
@@ -108,7 +108,7 @@ func TestOutageOfTheStoreForDays(t *testing.T) {
 }
 
 // loseStore takes the store away until after the issuer has expired.
-func (m *testCA) loseStore(f world.Fault) {
+func (m *simulatedCA) loseStore(f world.Fault) {
 	end := m.issuerExpiry()
 	m.Database.Set(f)
 	m.Throughout(time.Now().Add(5*time.Minute), m.ready, m.issues)

@@ -16,7 +16,7 @@ import (
 )
 
 // haveKeys returns a condition: the chains of the agents and the servers have only keys of one type.
-func (m *testCA) haveKeys(want ca.KeyType) func() error {
+func (m *simulatedCA) haveKeys(want ca.KeyType) func() error {
 	return func() error {
 		all := [][]*x509.Certificate{m.servers[0].state.own().Chain, m.servers[1].state.own().Chain}
 		for _, v := range m.svids() {
@@ -53,7 +53,7 @@ func svidKeysFollowTheRoot(w *world.World, to *world.Source) {
 		to.Signer = pkitest.New(t, "middle", to.Root, key)
 	}
 	p := &sourcePair{from: newSource(w, "sealed", "old"), to: to, reason: "planned"}
-	p.testCA = startFrom(w, p.from)
+	p.simulatedCA = startFrom(w, p.from)
 	p.oldRoot = p.activeRoot()
 	p.Config["keys"] = "{svidType: mldsa65}"
 	p.restart()

@@ -14,7 +14,7 @@ import (
 )
 
 // startBusyCA starts three replicas and some pods. Any error in their logs fails the test.
-func startBusyCA(w *world.World, ttl string) *testCA {
+func startBusyCA(w *world.World, ttl string) *simulatedCA {
 	w.EchoLog(func(line string) {
 		if strings.Contains(line, "level=ERROR") {
 			w.T.Error(line)

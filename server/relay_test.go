@@ -33,7 +33,7 @@ import (
 )
 
 // relayAs calls the issuance port of the second replica, as another replica would.
-func (m *testCA) relayAs(
+func (m *simulatedCA) relayAs(
 	own *trust.Identity, staple []byte, caller access.Caller, method string, request, response proto.Message,
 ) error {
 	to := m.Replicas[1]
@@ -46,7 +46,7 @@ func (m *testCA) relayAs(
 	return conn.Invoke(ctx, adminv1.Relay_Call_FullMethodName, request, response)
 }
 
-func threeReplicas(w *world.World) *testCA {
+func threeReplicas(w *world.World) *simulatedCA {
 	m := newCA(w, "main", 3, "issuanceLog: log", "scopes: [{name: team, idPaths: [/team]}]")
 	m.create()
 	m.startReplicas()

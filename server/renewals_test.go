@@ -18,7 +18,7 @@ import (
 )
 
 // clientAt returns a client of one replica. It has only a certificate, or a token if that is nil.
-func (m *testCA) clientAt(i int, shown *trust.Identity) *client.Client {
+func (m *simulatedCA) clientAt(i int, shown *trust.Identity) *client.Client {
 	c := m.clientConfig()
 	c.Servers = []string{m.Replicas[i].Server()}
 	if shown != nil {
@@ -28,7 +28,7 @@ func (m *testCA) clientAt(i int, shown *trust.Identity) *client.Client {
 	return client.New(c)
 }
 
-func (m *testCA) renewAt(i int, shown *trust.Identity) (*trust.Identity, error) {
+func (m *simulatedCA) renewAt(i int, shown *trust.Identity) (*trust.Identity, error) {
 	key := must(ca.GenerateKey(ca.P256))
 	chain, bundle, err := m.clientAt(i, shown).Issue(m.T.Context(), key)
 	if err != nil {
@@ -37,7 +37,7 @@ func (m *testCA) renewAt(i int, shown *trust.Identity) (*trust.Identity, error) 
 	return trust.NewIdentity(m.clientConfig().ID, chain, key, bundle, time.Now())
 }
 
-func (m *testCA) revokeSerial(leaf *x509.Certificate) *chanceryv1.RevokeResponse {
+func (m *simulatedCA) revokeSerial(leaf *x509.Certificate) *chanceryv1.RevokeResponse {
 	return m.revoke(&chanceryv1.Predicate{Serial: fmt.Sprintf("%x", leaf.SerialNumber.Bytes())})
 }
 

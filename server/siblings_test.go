@@ -22,10 +22,10 @@ import (
 // Each sibling is a cluster with two replicas and two pods, whose issuer is plugged in under a shared root.
 
 // entry returns the CA's entry in a list of siblings.
-func (m *testCA) entry() string { return fmt.Sprintf("{name: %s, server: %q}", m.Name, m.Balanced("")) }
+func (m *simulatedCA) entry() string { return fmt.Sprintf("{name: %s, server: %q}", m.Name, m.Balanced("")) }
 
 // startSiblings starts two clusters that share one list of siblings, and revokes serial 1 in east.
-func startSiblings(w *world.World, eastIssuer, westIssuer *world.Source) (east, west *testCA) {
+func startSiblings(w *world.World, eastIssuer, westIssuer *world.Source) (east, west *simulatedCA) {
 	east = newSourceCA(w, "east", 2)
 	west = newSourceCA(w, "west", 2)
 	east.runFrom(eastIssuer)
@@ -42,7 +42,7 @@ func startSiblings(w *world.World, eastIssuer, westIssuer *world.Source) (east, 
 }
 
 // declare restarts the replicas in turn with a list of siblings.
-func (m *testCA) declare(entries ...string) {
+func (m *simulatedCA) declare(entries ...string) {
 	m.Config["siblings"] = "[" + strings.Join(entries, ", ") + "]"
 	for i := range m.servers {
 		m.startReplica(i)
@@ -52,12 +52,12 @@ func (m *testCA) declare(entries ...string) {
 }
 
 // enforces returns a condition: the workloads have a CRL of an issuer that lists serial 1.
-func (m *testCA) enforces(issuer *world.Source) func() error {
+func (m *simulatedCA) enforces(issuer *world.Source) func() error {
 	return m.revokes(&x509.Certificate{AuthorityKeyId: pki.KeyID(issuer.Signer.Cert), SerialNumber: big.NewInt(1)})
 }
 
 // waits returns a condition: the gate siblings holds a phase, with a line that has all parts.
-func (m *testCA) waits(phase document.Phase, parts ...string) func() error {
+func (m *simulatedCA) waits(phase document.Phase, parts ...string) func() error {
 	return func() error {
 		s := m.servers[0].rotation.Status()
 		for _, g := range s.Gates {
@@ -76,7 +76,7 @@ func hasAll(text string, parts []string) bool {
 }
 
 // finds returns a condition: the first replica's findings about siblings have all parts, or without parts are none.
-func (m *testCA) finds(parts ...string) func() error {
+func (m *simulatedCA) finds(parts ...string) func() error {
 	return func() error {
 		got := strings.Join(m.findings(0, "sibling."), "\n")
 		if !hasAll(got, parts) || (len(parts) == 0 && got != "") {
@@ -86,7 +86,7 @@ func (m *testCA) finds(parts ...string) func() error {
 	}
 }
 
-func (m *testCA) signsWith(s *world.Source) func() error {
+func (m *simulatedCA) signsWith(s *world.Source) func() error {
 	return func() error {
 		for _, server := range m.servers {
 			if !server.state.authority.Signing.InUse().Certificate().Equal(s.Signer.Cert) {
@@ -97,7 +97,7 @@ func (m *testCA) signsWith(s *world.Source) func() error {
 	}
 }
 
-func (m *testCA) refuses(change, why string) {
+func (m *simulatedCA) refuses(change, why string) {
 	m.T.Helper()
 	err := m.changeAt(1, controller.Change{What: change})
 	if err == nil || !strings.Contains(err.Error(), why) {
@@ -106,7 +106,7 @@ func (m *testCA) refuses(change, why string) {
 }
 
 // leaveAnAgentBehind gives an SVID to an agent that then stops.
-func (m *testCA) leaveAnAgentBehind() {
+func (m *simulatedCA) leaveAnAgentBehind() {
 	pod := m.NewPod("absent", "foo/web")
 	pod.Start()
 	time.Sleep(10 * time.Second)
@@ -114,7 +114,7 @@ func (m *testCA) leaveAnAgentBehind() {
 }
 
 // stopPods ends the pods, so that startPods can start new ones.
-func (m *testCA) stopPods() {
+func (m *simulatedCA) stopPods() {
 	for _, pod := range m.pods {
 		pod.Workloads[0].Exit()
 		pod.Stop()
@@ -188,7 +188,7 @@ func TestANewIssuerWaitsForEveryReplicaOfASibling(t *testing.T) {
 
 func TestALostSiblingNeverLiftsRevocations(t *testing.T) {
 	simulatesSiblings(t)
-	start := func(w *world.World, lifetime time.Duration) (east, west *testCA, enforced func() error) {
+	start := func(w *world.World, lifetime time.Duration) (east, west *simulatedCA, enforced func() error) {
 		root := pkitest.New(w.T, "root", nil)
 		issuer := issuerUnder(w, root, "east")
 		east, west = startSiblings(w, issuer,
@@ -234,9 +234,9 @@ func TestALostSiblingNeverLiftsRevocations(t *testing.T) {
 
 func TestALostSiblingIsPassedOrForgotten(t *testing.T) {
 	simulatesSiblings(t)
-	for name, pass := range map[string]func(*testCA){
-		"removed from the config": func(m *testCA) { m.declare() },
-		"by a deadline": func(m *testCA) {
+	for name, pass := range map[string]func(*simulatedCA){
+		"removed from the config": func(m *simulatedCA) { m.declare() },
+		"by a deadline": func(m *simulatedCA) {
 			m.Check(m.rotateAt(0, planner.Request{
 				Kind: document.KindRoot, Reason: document.ReasonCompromised, Deadline: time.Second,
 				NewRoot: planner.NewRoot{Certificate: m.Source.Root.Cert},

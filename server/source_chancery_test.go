@@ -14,7 +14,7 @@ import (
 )
 
 // startChanceryParent starts the servers of a parent with a generated root.
-func startChanceryParent(w *world.World, name, domain string, replicas int) *testCA {
+func startChanceryParent(w *world.World, name, domain string, replicas int) *simulatedCA {
 	m := newSourceCA(w, name, replicas,
 		fmt.Sprintf("issuers: [{identity: 'spiffe://%s/ns/chancery/sa/server', maxLifetime: 168h}]", domain))
 	m.Domain = domain
@@ -24,7 +24,7 @@ func startChanceryParent(w *world.World, name, domain string, replicas int) *tes
 }
 
 // waitsOnlyFor returns a condition: the rotation is in a phase, and one gate has not passed.
-func (m *testCA) waitsOnlyFor(phase document.Phase, gate string) func() error {
+func (m *simulatedCA) waitsOnlyFor(phase document.Phase, gate string) func() error {
 	return func() error {
 		if err := m.inPhase(phase)(); err != nil {
 			return err

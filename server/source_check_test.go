@@ -14,7 +14,7 @@ import (
 )
 
 // writeTLS writes a source's files in cert-manager's layout, and returns their directory.
-func (m *testCA) writeTLS(s *world.Source) string {
+func (m *simulatedCA) writeTLS(s *world.Source) string {
 	dir := "tls-" + s.Name
 	for name, text := range map[string]string{
 		"tls.crt": pkitest.PEM(s.Signer), "tls.key": pkitest.KeyPEM(s.Signer.Key), "ca.crt": pkitest.PEM(s.Root),

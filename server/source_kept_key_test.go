@@ -36,7 +36,7 @@ func TestARotationStartsWithTheKeyOfItsPredecessor(t *testing.T) {
 			}
 		}
 		m.Database.Wrap = func(_ *world.Host, st world.SharedStore) store.Store {
-			return gatedStore{watchedStore{st, stored}, m}
+			return phaseHoldingStore{watchedStore{st, stored}, m}
 		}
 		m.startReplicas()
 		m.holdPhases()

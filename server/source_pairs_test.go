@@ -53,7 +53,7 @@ func TestEverySourceToEverySource(t *testing.T) {
 
 // sourcePair is one row of the table.
 type sourcePair struct {
-	*testCA
+	*simulatedCA
 	from, to *world.Source
 	reason   string
 	byConfig bool
@@ -62,7 +62,7 @@ type sourcePair struct {
 
 func (p *sourcePair) run(w *world.World) {
 	t := w.T
-	p.testCA = startFrom(w, p.from)
+	p.simulatedCA = startFrom(w, p.from)
 	defer p.Always(p.podsWork)()
 	p.oldRoot = p.activeRoot()
 	p.holdPhases()

@@ -15,15 +15,15 @@ import (
 // Each case changes something while the servers are down and their files are broken.
 func TestSavedKey(t *testing.T) {
 	for name, c := range map[string]struct {
-		change func(*testCA)
+		change func(*simulatedCA)
 		signs  bool
 	}{
-		"nothing":            {func(*testCA) {}, true},
-		"the admin opts out": {func(m *testCA) { m.configure("issuer: {cacerts: ca, forgetKey: true}") }, false},
-		"another directory":  {func(m *testCA) { m.configure("issuer: {cacerts: other}") }, false},
-		"no issuer":          {func(m *testCA) { m.Source = nil }, false},
-		"it expires":         {func(*testCA) { time.Sleep(2 * year) }, false},
-		"it is tainted": {func(m *testCA) {
+		"nothing":            {func(*simulatedCA) {}, true},
+		"the admin opts out": {func(m *simulatedCA) { m.configure("issuer: {cacerts: ca, forgetKey: true}") }, false},
+		"another directory":  {func(m *simulatedCA) { m.configure("issuer: {cacerts: other}") }, false},
+		"no issuer":          {func(m *simulatedCA) { m.Source = nil }, false},
+		"it expires":         {func(*simulatedCA) { time.Sleep(2 * year) }, false},
+		"it is tainted": {func(m *simulatedCA) {
 			data, version, err := m.Database.Direct().Load(m.T.Context())
 			m.Check(err)
 			next := must(must(document.Decode(data, version, m.sealer)).Next(data))

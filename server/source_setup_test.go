@@ -48,20 +48,20 @@ func issuerUnder(w *world.World, root *pkitest.CA, name string, options ...func(
 }
 
 // newSourceCA returns a CA without a state, whose SVIDs last sourceTTL.
-func newSourceCA(w *world.World, name string, replicas int, config ...string) *testCA {
+func newSourceCA(w *world.World, name string, replicas int, config ...string) *simulatedCA {
 	m := newCA(w, name, replicas, append(config, fmt.Sprintf("profile: {defaultTTL: %s}", sourceTTL))...)
-	m.gatePhases()
+	m.preparePhaseHolds()
 	return m
 }
 
 // startFrom starts a CA from a source, and waits until its pods accept each other.
-func startFrom(w *world.World, from *world.Source, config ...string) *testCA {
+func startFrom(w *world.World, from *world.Source, config ...string) *simulatedCA {
 	m := newSourceCA(w, "ca", 2, config...)
 	m.runFrom(from)
 	return m
 }
 
-func (m *testCA) runFrom(from *world.Source) {
+func (m *simulatedCA) runFrom(from *world.Source) {
 	m.T.Helper()
 	m.createFrom(from)
 	if from.Kind == "offline" {
@@ -71,7 +71,7 @@ func (m *testCA) runFrom(from *world.Source) {
 	m.startPods()
 }
 
-func (m *testCA) startPods() {
+func (m *simulatedCA) startPods() {
 	m.T.Helper()
 	m.startPod("web")
 	m.startPod("web")
@@ -79,7 +79,7 @@ func (m *testCA) startPods() {
 }
 
 // importOffline runs `authority csr` and `authority import` while no server runs.
-func (m *testCA) importOffline() {
+func (m *simulatedCA) importOffline() {
 	m.Check(m.on(0, func() error {
 		ctx := m.T.Context()
 		target := Target{Settings: m.settings(0)}
@@ -89,7 +89,7 @@ func (m *testCA) importOffline() {
 }
 
 // restart stops both replicas, so that no key survives in memory, and starts them again.
-func (m *testCA) restart() {
+func (m *simulatedCA) restart() {
 	m.T.Helper()
 	m.stopReplicas()
 	m.startReplica(0)
@@ -98,24 +98,24 @@ func (m *testCA) restart() {
 	time.Sleep(20 * time.Second) // agents back off for up to a minute if their streams keep closing at once
 }
 
-func (m *testCA) rotateTo(with string) error {
+func (m *simulatedCA) rotateTo(with string) error {
 	return m.rotateAt(1, planner.Request{
 		Kind: document.KindRoot, Reason: document.ReasonRequested, NewRoot: must(planner.ParseNewRoot(with)),
 	})
 }
 
-func (m *testCA) change(what string) {
+func (m *simulatedCA) change(what string) {
 	m.T.Helper()
 	m.Check(m.changeAt(1, controller.Change{What: what}))
 }
 
-func (m *testCA) sourceFindings(i int) []string {
+func (m *simulatedCA) sourceFindings(i int) []string {
 	return m.findings(i, "source.", "root.offered", "rotation.config", "issuer-files.", "key.")
 }
 
 // reportsOnly holds if each replica has exactly one finding about sources, which contains all parts, or none without
 // parts.
-func (m *testCA) reportsOnly(parts ...string) func() error {
+func (m *simulatedCA) reportsOnly(parts ...string) func() error {
 	return func() error {
 		for i := range m.servers {
 			got := m.sourceFindings(i)
@@ -128,7 +128,7 @@ func (m *testCA) reportsOnly(parts ...string) func() error {
 }
 
 // keeps holds if the state has the key of a plugged-in issuer, or lacks it.
-func (m *testCA) keeps(s *world.Source, want bool) func() error {
+func (m *simulatedCA) keeps(s *world.Source, want bool) func() error {
 	return func() error {
 		if x := m.state().Authorities.Get(document.KindIssuer, pki.ID(s.Signer.Cert)); (x != nil && x.HasKey()) != want {
 			return fmt.Errorf("the state has the key of %s: %t; want %t", s.Name, !want, want)

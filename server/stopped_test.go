@@ -18,7 +18,7 @@ import (
 )
 
 // hasOnly checks that the first replica has one finding with an ID and a text, or none if the text is empty.
-func (m *testCA) hasOnly(id, text string) {
+func (m *simulatedCA) hasOnly(id, text string) {
 	m.T.Helper()
 	if got := m.findings(0, id); len(got) != min(1, len(text)) || !strings.Contains(fmt.Sprint(got), text) {
 		m.T.Errorf("the findings %s are %q, want %q", id, got, text)

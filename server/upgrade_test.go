@@ -75,7 +75,7 @@ func testMigrationAtTheStart(w *world.World, format int) {
 	m.Within(time.Minute, m.revokes(m.revokeNewLeaf()))
 }
 
-func (m *testCA) hasNoFindings() error {
+func (m *simulatedCA) hasNoFindings() error {
 	if all := m.allFindings(); len(all) > 0 {
 		return fmt.Errorf("the status has %q", all)
 	}
@@ -83,7 +83,7 @@ func (m *testCA) hasNoFindings() error {
 }
 
 // revokeNewLeaf revokes a certificate that no pod holds.
-func (m *testCA) revokeNewLeaf() *x509.Certificate {
+func (m *simulatedCA) revokeNewLeaf() *x509.Certificate {
 	leaf := must(m.issue(0))
 	m.revoke(&chanceryv1.Predicate{Serial: hex.EncodeToString(leaf.SerialNumber.Bytes())})
 	return leaf
@@ -133,7 +133,7 @@ func TestInitAuditsTheMigrationWhenItAddsAnIssuanceLog(t *testing.T) {
 }
 
 // unsupportedAgents returns the findings agent.unsupported in the status of the first replica.
-func (m *testCA) unsupportedAgents() (all []health.Finding) {
+func (m *simulatedCA) unsupportedAgents() (all []health.Finding) {
 	m.Replicas[0].Do(func() {
 		all = health.Judge(must(status.StateOf(must(m.servers[0].report.Status("test")))))
 	})
@@ -141,7 +141,7 @@ func (m *testCA) unsupportedAgents() (all []health.Finding) {
 }
 
 // dialPeer connects to another CA with a certificate. Unlike a server, it does not check the other side.
-func (s *testCA) dialPeer(peer *testCA, cert tls.Certificate) *grpc.ClientConn {
+func (s *simulatedCA) dialPeer(peer *simulatedCA, cert tls.Certificate) *grpc.ClientConn {
 	return must(grpc.NewClient("passthrough:///"+peer.Replicas[0].Server(),
 		grpc.WithContextDialer(func(ctx context.Context, to string) (net.Conn, error) {
 			return s.visitor.Dial(ctx, "tcp", to)
@@ -152,7 +152,7 @@ func (s *testCA) dialPeer(peer *testCA, cert tls.Certificate) *grpc.ClientConn {
 }
 
 // syncAsOldAgent opens a stream as an agent of 0.8.0 does, and again after that agent's longest backoff.
-func (m *testCA) syncAsOldAgent(ctx context.Context) error {
+func (m *simulatedCA) syncAsOldAgent(ctx context.Context) error {
 	for {
 		conn := m.dialPeer(m, tls.Certificate{})
 		token := "Bearer " + m.Token("foo/outdated", "outdated-0")

@@ -12,16 +12,16 @@ import (
 // This file builds the server's and the agent's config from the chart's values, as the chart's templates do, so that
 // they can be validated before the install. A value that only(...) leaves at zero stands for a key that is not set.
 
-// configs predicts whether the chart's hook would refuse the values, because a server or an agent could not start.
-func (c *check) configs(ctx context.Context) error {
-	if err := c.CheckConfigs(ctx, c.plan()); err != nil {
-		c.report(Failed, err.Error(), "correct that key in server.config, agent.config or the config of its feature")
+// checkConfigs predicts whether the chart's hook would refuse the values, because a server or an agent could not start.
+func checkConfigs(ctx context.Context, t target, out *outcome) error {
+	if err := t.CheckConfigs(ctx, t.plan()); err != nil {
+		out.report(Failed, err.Error(), "correct that key in server.config, agent.config or the config of its feature")
 	}
-	for _, file := range c.Values.utf16Files {
-		c.report(Warning, "the values in "+file+" are in UTF-16, which Helm 3 reads and Helm 4 refuses",
+	for _, file := range t.Values.utf16Files {
+		out.report(Warning, "the values in "+file+" are in UTF-16, which Helm 3 reads and Helm 4 refuses",
 			"save the file as UTF-8")
 	}
-	return c.pass("the configs are valid; the files and services that they name were not checked")
+	return out.pass("the configs are valid; the files and services that they name were not checked")
 }
 
 // agentConfig repeats the template chancery.agentConfig, with stand-ins for addresses and paths.

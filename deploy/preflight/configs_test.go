@@ -59,12 +59,13 @@ func TestConfigVerdictMatchesTheChart(t *testing.T) {
 
 func TestValuesInUTF16GetAWarning(t *testing.T) {
 	for values, want := range map[string]Status{"{}": Passed, "\ufeff{}": Passed, "\xff\xfe{\x00}\x00": Warning} {
-		c := &check{Install: Install{
+		out := new(outcome)
+		planned := target{Install: Install{
 			Values:       load(t, Sources{Files: []string{"-"}, Stdin: strings.NewReader(values)}),
 			CheckConfigs: func(context.Context, *dependents.Plan) error { return nil },
 		}}
-		if err := c.configs(t.Context()); err != nil || len(c.results) != 1 || c.results[0].Status != want {
-			t.Errorf("%q: got %v, %v; want the status %s", values, c.results, err, want)
+		if err := checkConfigs(t.Context(), planned, out); err != nil || len(out.results) != 1 || out.results[0].Status != want {
+			t.Errorf("%q: got %v, %v; want the status %s", values, out.results, err, want)
 		}
 	}
 }

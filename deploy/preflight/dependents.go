@@ -11,30 +11,30 @@ import (
 	"github.com/chancery-project/chancery/kube/dependents"
 )
 
-// dependents predicts whether the chart's hook would refuse the values, because they remove a feature in use.
-func (c *check) dependents(ctx context.Context) error {
+// checkDependents predicts whether the chart's hook would refuse the values, because they remove a feature in use.
+func checkDependents(ctx context.Context, t target, out *outcome) error {
 	// The servers are not asked, because a session with them would leave a request in the cluster.
-	impact, err := dependents.Assess(ctx, c.client, c.plan(), new(dependents.Upgrade))
+	impact, err := dependents.Assess(ctx, t.client, t.plan(), new(dependents.Upgrade))
 	if err != nil {
 		return err
 	}
 	keep := "keep the installed values with Helm's --reset-then-reuse-values, and check them with `helm get values " +
-		c.Release + " -n " + c.Namespace + " -o yaml | chancery preflight -f -`"
+		t.Release + " -n " + t.Namespace + " -o yaml | chancery preflight -f -`"
 	var steps []string
 	for _, r := range impact.Removals {
 		steps = collect.AppendNew(steps, cmp.Or(r.Remedy(), keep))
 	}
 	fix := strings.Join(steps, "; also ") + "; or accept with --set force=" + impact.Token
-	if c.Values.Force == impact.Token {
+	if t.Values.Force == impact.Token {
 		fix = "none is needed, because the value force accepts this"
 	}
 	for i, r := range impact.Removals { // the fix is printed once, after the last removal
-		c.report(Warning, fmt.Sprintf("these values remove %s", r), only(i == len(impact.Removals)-1, fix))
+		out.report(Warning, fmt.Sprintf("these values remove %s", r), only(i == len(impact.Removals)-1, fix))
 	}
-	if err := c.spiffeIDs(ctx); err != nil {
+	if err := checkSPIFFEIDs(ctx, t, out); err != nil {
 		return err
 	}
-	return c.pass("the values remove no feature that is in use")
+	return out.pass("the values remove no feature that is in use")
 }
 
 // only returns value if the condition is true, and otherwise the zero value.

@@ -15,10 +15,10 @@ import (
 // minVersion is the chart's kubeVersion.
 const minVersion = "1.30.0"
 
-// version checks that the cluster's Kubernetes is at least minVersion.
-func (c *check) version(ctx context.Context) error {
+// checkVersion checks that the cluster's Kubernetes is at least minVersion.
+func checkVersion(ctx context.Context, t target, out *outcome) error {
 	var info struct{ GitVersion string }
-	if _, err := c.get(ctx, "/version", &info); err != nil {
+	if _, err := t.get(ctx, "/version", &info); err != nil {
 		return err
 	}
 	running, err := version.ParseGeneric(info.GitVersion)
@@ -26,10 +26,10 @@ func (c *check) version(ctx context.Context) error {
 		return fmt.Errorf("reading the Kubernetes version: %w", err)
 	}
 	if running.LessThan(version.MustParseGeneric(minVersion)) {
-		c.report(Failed, fmt.Sprintf("Kubernetes %s is older than %s", info.GitVersion, minVersion),
+		out.report(Failed, fmt.Sprintf("Kubernetes %s is older than %s", info.GitVersion, minVersion),
 			"upgrade the cluster")
 	}
-	return c.pass("Kubernetes %s", info.GitVersion)
+	return out.pass("Kubernetes %s", info.GitVersion)
 }
 
 const rbac = "rbac.authorization.k8s.io"
@@ -74,11 +74,11 @@ func (i *Install) creations() []creation {
 	}, func(c creation) bool { return !c.needed })
 }
 
-// permissions asks whether the user may create the chart's objects.
-func (c *check) permissions(ctx context.Context) error {
+// checkPermissions asks whether the user may create the chart's objects.
+func checkPermissions(ctx context.Context, t target, out *outcome) error {
 	var missing []string
-	for _, p := range c.creations() {
-		allowed, err := c.may(ctx, "create", p.group, p.resource, p.namespace)
+	for _, p := range t.creations() {
+		allowed, err := may(ctx, t, "create", p.group, p.resource, p.namespace)
 		if err != nil {
 			return err
 		}
@@ -88,58 +88,58 @@ func (c *check) permissions(ctx context.Context) error {
 	}
 	const fix = "install as a cluster admin"
 	if len(missing) > 0 {
-		c.report(Failed, "you may not create "+strings.Join(missing, ", "), fix)
+		out.report(Failed, "you may not create "+strings.Join(missing, ", "), fix)
 		return nil
 	}
 	for _, verb := range []string{"escalate", "bind"} {
-		allowed, err := c.may(ctx, verb, rbac, "clusterroles", "")
+		allowed, err := may(ctx, t, verb, rbac, "clusterroles", "")
 		if err != nil {
 			return err
 		}
 		if !allowed {
-			c.report(Warning, fmt.Sprintf(
+			out.report(Warning, fmt.Sprintf(
 				"you may not %s clusterroles, so you must hold every permission that the chart grants", verb), fix)
 		}
 	}
-	return c.pass("you may create the chart's objects")
+	return out.pass("you may create the chart's objects")
 }
 
 // may asks the API server whether the user has a permission. An empty namespace means the whole cluster.
-func (c *check) may(ctx context.Context, verb, group, resource, namespace string) (bool, error) {
+func may(ctx context.Context, t target, verb, group, resource, namespace string) (bool, error) {
 	var review struct{ Status struct{ Allowed bool } }
-	err := c.ask(ctx, "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews", fields{"spec": fields{
+	err := t.ask(ctx, "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews", fields{"spec": fields{
 		"resourceAttributes": fields{"verb": verb, "group": group, "resource": resource, "namespace": namespace},
 	}}, &review)
 	return review.Status.Allowed, err
 }
 
-// platform recognizes OpenShift, and asks admission control about the agents' DaemonSet.
-func (c *check) platform(ctx context.Context) error {
-	openShift, err := c.get(ctx, "/apis/security.openshift.io/v1", nil)
+// checkPlatform recognizes OpenShift, and asks admission control about the agents' DaemonSet.
+func checkPlatform(ctx context.Context, t target, out *outcome) error {
+	openShift, err := t.get(ctx, "/apis/security.openshift.io/v1", nil)
 	if err != nil {
 		return err
 	}
-	switch setting := fmt.Sprint(c.Values.OpenShift); {
+	switch setting := fmt.Sprint(t.Values.OpenShift); {
 	case openShift && setting == "false":
-		c.report(Failed, "OpenShift refuses the pods' fixed user IDs and the agents' privileges",
+		out.report(Failed, "OpenShift refuses the pods' fixed user IDs and the agents' privileges",
 			"-f values-openshift.yaml, from the chart's directory")
 	case !openShift && setting == "true":
-		c.report(Failed, "the values are for OpenShift, but the cluster is not", "--set openshift=auto")
+		out.report(Failed, "the values are for OpenShift, but the cluster is not", "--set openshift=auto")
 	}
-	if !c.Values.Agent.Enabled {
-		return c.pass("the value openshift fits the cluster")
+	if !t.Values.Agent.Enabled {
+		return out.pass("the value openshift fits the cluster")
 	}
 	// The agents' namespace may not exist yet. Any other will do for the dry run, because Pod Security refuses only
 	// pods and merely warns about a DaemonSet.
 	namespace := "default"
-	if own, err := c.metadata(ctx, namespacePath(c.Values.Agent.Namespace)); err != nil {
+	if own, err := t.metadata(ctx, namespacePath(t.Values.Agent.Namespace)); err != nil {
 		return err
 	} else if own != nil {
 		namespace = own.Name
 	}
 	pod := agentPod()
 	pod["metadata"] = fields{"labels": probeLabels}
-	err = c.dryRun(ctx, "/apis/apps/v1/namespaces/"+namespace+"/daemonsets", fields{
+	err = t.dryRun(ctx, "/apis/apps/v1/namespaces/"+namespace+"/daemonsets", fields{
 		"metadata": fields{"generateName": probeName},
 		"spec":     fields{"selector": fields{"matchLabels": probeLabels}, "template": pod},
 	})
@@ -148,27 +148,27 @@ func (c *check) platform(ctx context.Context) error {
 	case !denied(err):
 		return err
 	case strings.Contains(strings.ToLower(err.Error()), "autogke"): // the prefix of Autopilot's constraints
-		c.report(Failed, "GKE Autopilot refuses the node agents",
+		out.report(Failed, "GKE Autopilot refuses the node agents",
 			"-f values-autopilot.yaml, from the chart's directory")
 	default:
-		c.report(Warning, fmt.Sprintf("a DaemonSet like the agents' is refused in namespace %s: %v", namespace, err),
-			fmt.Sprintf("exempt namespace %s from that policy, or --set agent.enabled=false", c.Values.Agent.Namespace))
+		out.report(Warning, fmt.Sprintf("a DaemonSet like the agents' is refused in namespace %s: %v", namespace, err),
+			fmt.Sprintf("exempt namespace %s from that policy, or --set agent.enabled=false", t.Values.Agent.Namespace))
 	}
-	return c.pass("the value openshift fits the cluster, and a DaemonSet like the agents' is admitted")
+	return out.pass("the value openshift fits the cluster, and a DaemonSet like the agents' is admitted")
 }
 
-// nodes checks that the node selectors of the servers and the agents match a node, and that agent.kubeletDir suits k0s.
-func (c *check) nodes(ctx context.Context) error {
+// checkNodes checks that the node selectors of the servers and the agents match a node, and that agent.kubeletDir suits k0s.
+func checkNodes(ctx context.Context, t target, out *outcome) error {
 	nodes, err := list[struct {
 		object
 		Status struct {
 			NodeInfo struct{ KubeletVersion string }
 		}
-	}](ctx, c.Cluster, "/api/v1/nodes", nil)
+	}](ctx, t.Cluster, "/api/v1/nodes", nil)
 	if err != nil {
 		return err
 	}
-	v := &c.Values
+	v := &t.Values
 	servers := 0
 	agents := 0
 	k0s := false
@@ -186,23 +186,23 @@ func (c *check) nodes(ctx context.Context) error {
 	}
 	// These are warnings, because an autoscaler may add nodes.
 	if servers == 0 {
-		c.report(Warning, "no node matches server.nodeSelector", "change server.nodeSelector, or add a node")
+		out.report(Warning, "no node matches server.nodeSelector", "change server.nodeSelector, or add a node")
 	}
 	advice := ""
 	if v.Server.Enabled && servers == len(nodes) && len(nodes) > 1 {
 		advice = ". Whoever takes a server's node gets the CA's keys, so select dedicated nodes with server.nodeSelector"
 	}
 	if !v.Agent.Enabled {
-		return c.pass("server.nodeSelector matches %d of %s%s", servers, text.Count(len(nodes), "node"), advice)
+		return out.pass("server.nodeSelector matches %d of %s%s", servers, text.Count(len(nodes), "node"), advice)
 	}
 	if agents == 0 {
-		c.report(Warning, "no node that can run a DaemonSet matches agent.nodeSelector",
+		out.report(Warning, "no node that can run a DaemonSet matches agent.nodeSelector",
 			"change agent.nodeSelector, or --set agent.enabled=false")
 	}
 	if k0s && v.Agent.KubeletDir == "/var/lib/kubelet" {
-		c.report(Warning, "k0s has its own kubelet directory by default, so the kubelet would not find the CSI driver",
+		out.report(Warning, "k0s has its own kubelet directory by default, so the kubelet would not find the CSI driver",
 			"--set agent.kubeletDir=/var/lib/k0s/kubelet")
 	}
-	return c.pass("of %s, %s selected for servers and %d for agents%s", text.Count(len(nodes), "node"),
+	return out.pass("of %s, %s selected for servers and %d for agents%s", text.Count(len(nodes), "node"),
 		text.Phrase(servers, "is", "are"), agents, advice)
 }

@@ -28,59 +28,59 @@ func agentPod() fields {
 	}}
 }
 
-// podSecurity checks that Pod Security admits the pods that need the level privileged: the agents, and injected pods
+// checkPodSecurity checks that Pod Security admits the pods that need the level privileged: the agents, and injected pods
 // unless the node captures their traffic. All other pods meet the level restricted.
-func (c *check) podSecurity(ctx context.Context) error {
-	if !c.Values.Agent.Enabled {
-		return c.skip("without agents, every pod meets the level restricted")
+func checkPodSecurity(ctx context.Context, t target, out *outcome) error {
+	if !t.Values.Agent.Enabled {
+		return out.skip("without agents, every pod meets the level restricted")
 	}
-	if err := c.agentNamespace(ctx); err != nil {
-		c.unknown(err)
+	if err := checkAgentNamespace(ctx, t, out); err != nil {
+		out.unknown(err)
 	}
-	if c.Values.injects() && c.Values.Mesh.Injection.Capture != "node" {
-		injected, err := list[object](ctx, c.Cluster, "/api/v1/namespaces",
+	if t.Values.injects() && t.Values.Mesh.Injection.Capture != "node" {
+		injected, err := list[object](ctx, t.Cluster, "/api/v1/namespaces",
 			url.Values{"labelSelector": {"chancery.dev/inject=enabled"}})
 		if err != nil {
 			return err
 		}
 		for _, n := range injected {
 			if level := n.Labels[enforceLabel]; level != "" && level != "privileged" {
-				c.report(Warning, fmt.Sprintf("namespace %s enforces the level %s, which refuses injected pods",
+				out.report(Warning, fmt.Sprintf("namespace %s enforces the level %s, which refuses injected pods",
 					n.Name, level), "--set mesh.injection.capture=node")
 			}
 		}
 	}
-	return c.pass("namespace %s allows the agents' privileges, or the chart makes it so", c.Values.Agent.Namespace)
+	return out.pass("namespace %s allows the agents' privileges, or the chart makes it so", t.Values.Agent.Namespace)
 }
 
-// agentNamespace checks that the agents' namespace admits privileged pods, or that the chart can create it so.
-func (c *check) agentNamespace(ctx context.Context) error {
-	name := c.Values.Agent.Namespace
-	namespace, err := c.metadata(ctx, namespacePath(name))
+// checkAgentNamespace checks that the agents' namespace admits privileged pods, or that the chart can create it so.
+func checkAgentNamespace(ctx context.Context, t target, out *outcome) error {
+	name := t.Values.Agent.Namespace
+	namespace, err := t.metadata(ctx, namespacePath(name))
 	if err != nil {
 		return err
 	}
-	creates := c.Values.Agent.CreateNamespace && name != c.Namespace
+	creates := t.Values.Agent.CreateNamespace && name != t.Namespace
 	switch {
 	case namespace == nil && creates:
-		err := c.dryRun(ctx, "/api/v1/namespaces",
+		err := t.dryRun(ctx, "/api/v1/namespaces",
 			fields{"metadata": fields{"name": name, "labels": fields{enforceLabel: "privileged"}}})
 		if !denied(err) {
 			return err
 		}
-		c.report(Failed, fmt.Sprintf("namespace %s cannot be created with the level privileged: %v", name, err),
+		out.report(Failed, fmt.Sprintf("namespace %s cannot be created with the level privileged: %v", name, err),
 			"have it created for you, and --set agent.createNamespace=false")
 	case namespace == nil:
-		c.report(Unknown, fmt.Sprintf("namespace %s does not exist, and the chart does not set its level", name),
+		out.report(Unknown, fmt.Sprintf("namespace %s does not exist, and the chart does not set its level", name),
 			fmt.Sprintf("kubectl create namespace %s, and run this again", name))
-	case creates && c.owns(namespace): // the chart sets the label
+	case creates && t.owns(namespace): // the chart sets the label
 	default:
 		// A dry run also covers the cluster's default level and its exemptions, which no API shows.
-		err := c.dryRun(ctx, corePath("pods", name, ""), agentPod())
+		err := t.dryRun(ctx, corePath("pods", name, ""), agentPod())
 		if err == nil || !strings.Contains(err.Error(), "violates PodSecurity") {
 			return err
 		}
-		c.report(Failed, fmt.Sprintf("Pod Security refuses the agents in namespace %s", name),
+		out.report(Failed, fmt.Sprintf("Pod Security refuses the agents in namespace %s", name),
 			fmt.Sprintf("kubectl label --overwrite namespace %s %s=privileged", name, enforceLabel))
 	}
 	return nil

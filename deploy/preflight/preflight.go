@@ -42,27 +42,33 @@ type Install struct {
 	CheckConfigs func(context.Context, *dependents.Plan) error
 }
 
-// checks lists the checks in the order of their results. A check records its findings with report. It returns an error
-// only if it could not be completed.
+// target is what the checks examine: a planned installation, and the cluster that it goes to.
+type target struct {
+	*Cluster
+	Install
+}
+
+// checks lists the checks in the order of their results. A check reports its findings to its outcome. It returns an
+// error only if it could not be completed.
 var checks = []struct {
 	name string
-	run  func(*check, context.Context) error
+	run  func(context.Context, target, *outcome) error
 }{
-	{"version", (*check).version},
-	{"permissions", (*check).permissions},
-	{"platform", (*check).platform},
-	{"nodes", (*check).nodes},
-	{"storage", (*check).storage},
-	{"token-keys", (*check).tokenKeys},
-	{"pod-security", (*check).podSecurity},
-	{"release", (*check).release},
-	{"config", (*check).configs},
-	{"in-use", (*check).dependents},
-	{"crds", (*check).crds},
-	{"linkerd", (*check).linkerdTargets},
-	{"ca", (*check).ca},
-	{"network-policy", (*check).networkPolicy},
-	{"cni", (*check).cni},
+	{"version", checkVersion},
+	{"permissions", checkPermissions},
+	{"platform", checkPlatform},
+	{"nodes", checkNodes},
+	{"storage", checkStorage},
+	{"token-keys", checkTokenKeys},
+	{"pod-security", checkPodSecurity},
+	{"release", checkRelease},
+	{"config", checkConfigs},
+	{"in-use", checkDependents},
+	{"crds", checkCRDs},
+	{"linkerd", checkLinkerdTargets},
+	{"ca", checkCA},
+	{"network-policy", checkNetworkPolicy},
+	{"cni", checkCNI},
 }
 
 // ofServers are the checks that do not apply to a cluster with agents alone.
@@ -77,51 +83,20 @@ func Run(ctx context.Context, cluster *Cluster, install Install) ([]Result, erro
 	var wg sync.WaitGroup
 	for i, each := range checks {
 		wg.Go(func() {
-			c := &check{Cluster: cluster, Install: install, name: each.name}
+			out := &outcome{check: each.name}
 			if !install.Values.Server.Enabled && slices.Contains(ofServers, each.name) {
-				_ = c.skip("server.enabled is false") // it returns nil
-			} else if err := each.run(c, ctx); err != nil {
-				c.unknown(err)
+				_ = out.skip("server.enabled is false") // it returns nil
+			} else if err := each.run(ctx, target{cluster, install}, out); err != nil {
+				out.unknown(err)
 			}
-			results[i] = c.results
+			results[i] = out.results
 		})
 	}
 	wg.Wait()
 	return slices.Concat(results...), ctx.Err()
 }
 
-// check collects the results of one check.
-type check struct {
-	*Cluster
-	Install
-	name    string
-	results []Result
-}
 
-func (c *check) report(status Status, message, fix string) {
-	c.results = append(c.results, Result{c.name, status, message, fix})
-}
 
-// unknown records that err kept the check from being completed.
-func (c *check) unknown(err error) {
-	fix := ""
-	if unauthorized(err) {
-		fix = "run this as a user with that permission"
-	}
-	c.report(Unknown, err.Error(), fix)
-}
 
-// pass records that the check has passed, unless it has already reported something. It returns nil, so that a check can
-// end with `return c.pass(...)`.
-func (c *check) pass(format string, args ...any) error {
-	if len(c.results) == 0 {
-		c.report(Passed, fmt.Sprintf(format, args...), "")
-	}
-	return nil
-}
 
-// skip records that the check does not apply. It returns nil, as pass does.
-func (c *check) skip(reason string) error {
-	c.report(Skipped, reason, "")
-	return nil
-}

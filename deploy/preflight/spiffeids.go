@@ -7,19 +7,19 @@ import (
 	"github.com/chancery-project/chancery/trust/idpath"
 )
 
-// spiffeIDs warns about each ClusterSPIFFEID whose template may name another service account than the pod's own. A
+// checkSPIFFEIDs warns about each ClusterSPIFFEID whose template may name another service account than the pod's own. A
 // server refuses such an ID.
-func (c *check) spiffeIDs(ctx context.Context) error {
-	if !c.Values.SPIRE.ClusterSPIFFEIDs.Enabled {
+func checkSPIFFEIDs(ctx context.Context, t target, out *outcome) error {
+	if !t.Values.SPIRE.ClusterSPIFFEIDs.Enabled {
 		return nil
 	}
 	all, err := list[struct {
 		Metadata struct{ Name string }
 		Spec     struct{ SPIFFEIDTemplate string }
-	}](ctx, c.Cluster, "/apis/spire.spiffe.io/v1alpha1/clusterspiffeids", nil)
+	}](ctx, t.Cluster, "/apis/spire.spiffe.io/v1alpha1/clusterspiffeids", nil)
 	for _, o := range all {
 		if mayNameAnotherAccount(o.Spec.SPIFFEIDTemplate) {
-			c.report(Warning, "ClusterSPIFFEID "+o.Metadata.Name+" gives no ID to a pod whose service account differs "+
+			out.report(Warning, "ClusterSPIFFEID "+o.Metadata.Name+" gives no ID to a pod whose service account differs "+
 				"from the one after /sa/", "write {{ .PodSpec.ServiceAccountName }} there, or use another word than sa")
 		}
 	}

@@ -23,41 +23,41 @@ type storageClass struct {
 	Provisioner string
 }
 
-// storage checks that each server gets its volume.
-func (c *check) storage(ctx context.Context) error {
-	wanted := c.Values.Server.Storage
+// checkStorage checks that each server gets its volume.
+func checkStorage(ctx context.Context, t target, out *outcome) error {
+	wanted := t.Values.Server.Storage
 	size, err := resource.ParseQuantity(wanted.Size)
 	if err != nil {
-		c.report(Failed, fmt.Sprintf("server.storage.size %.40q is not a quantity", wanted.Size),
+		out.report(Failed, fmt.Sprintf("server.storage.size %.40q is not a quantity", wanted.Size),
 			"--set server.storage.size=10Gi")
 		return nil
 	}
-	classes, err := list[storageClass](ctx, c.Cluster, "/apis/storage.k8s.io/v1/storageclasses", nil)
+	classes, err := list[storageClass](ctx, t.Cluster, "/apis/storage.k8s.io/v1/storageclasses", nil)
 	if err != nil {
 		return err
 	}
 	name := cmp.Or(wanted.ClassName, defaultClass(classes))
-	if err := c.volumeTemplate(ctx, size); err != nil {
+	if err := checkVolumeTemplate(ctx, t, out, size); err != nil {
 		return err
 	}
-	unbound, err := c.unboundClaims(ctx, name)
+	unbound, err := checkUnboundClaims(ctx, t, out, name)
 	if err != nil {
 		return err
 	}
 	if unbound == 0 {
-		return c.pass("each server has its volume")
+		return out.pass("each server has its volume")
 	}
 	i := slices.IndexFunc(classes, func(class storageClass) bool { return class.Name == name })
 	if i >= 0 && classes[i].Provisioner != noProvisioner {
-		return c.provisioner(ctx, classes[i])
+		return checkProvisioner(ctx, t, out, classes[i])
 	}
 	// No provisioner will create the missing volumes, so they must exist already.
-	free, err := c.freeVolumes(ctx, name, size)
+	free, err := freeVolumes(ctx, t, name, size)
 	if err != nil {
 		return err
 	}
 	if free >= unbound {
-		return c.pass("%s available for %s", text.Phrase(free, "PersistentVolume is", "PersistentVolumes are"),
+		return out.pass("%s available for %s", text.Phrase(free, "PersistentVolume is", "PersistentVolumes are"),
 			text.Count(unbound, "server"))
 	}
 	problem := "the cluster has no default StorageClass"
@@ -66,7 +66,7 @@ func (c *check) storage(ctx context.Context) error {
 	} else if name != "" {
 		problem = fmt.Sprintf("StorageClass %s does not exist", name)
 	}
-	c.report(Failed, fmt.Sprintf("%s, and %d of the %s available; servers would stay Pending",
+	out.report(Failed, fmt.Sprintf("%s, and %d of the %s available; servers would stay Pending",
 		problem, free, text.Phrase(unbound, "volume needed is", "volumes needed are")), suggestClass(classes))
 	return nil
 }
@@ -101,45 +101,45 @@ func suggestClass(classes []storageClass) string {
 	return setClass + "NAME, with one of " + strings.Join(names, ", ")
 }
 
-// volumeTemplate checks that an upgrade does not change the StatefulSet's immutable claim template.
-func (c *check) volumeTemplate(ctx context.Context, size resource.Quantity) error {
+// checkVolumeTemplate checks that an upgrade does not change the StatefulSet's immutable claim template.
+func checkVolumeTemplate(ctx context.Context, t target, out *outcome, size resource.Quantity) error {
 	var set struct {
 		Spec struct {
 			VolumeClaimTemplates []corev1.PersistentVolumeClaim
 		}
 	}
-	_, err := c.get(ctx, "/apis/apps/v1/namespaces/"+c.Namespace+"/statefulsets/chancery", &set)
+	_, err := t.get(ctx, "/apis/apps/v1/namespaces/"+t.Namespace+"/statefulsets/chancery", &set)
 	for _, claim := range set.Spec.VolumeClaimTemplates {
 		class := classOf(&claim)
 		has := claim.Spec.Resources.Requests.Storage()
-		if class != c.Values.Server.Storage.ClassName || !has.Equal(size) {
-			c.report(Failed, "an upgrade cannot change server.storage of the installed StatefulSet",
+		if class != t.Values.Server.Storage.ClassName || !has.Equal(size) {
+			out.report(Failed, "an upgrade cannot change server.storage of the installed StatefulSet",
 				fmt.Sprintf("%s%s,server.storage.size=%s, or uninstall first", setClass, class, has))
 		}
 	}
 	return err
 }
 
-// unboundClaims counts the servers without a volume. It also reports a failure for each unbound claim of another class.
+// checkUnboundClaims counts the servers without a volume. It also reports a failure for each unbound claim of another class.
 // A failed install leaves such a claim behind, and the StatefulSet would reuse it.
-func (c *check) unboundClaims(ctx context.Context, class string) (int, error) {
-	claims, err := list[corev1.PersistentVolumeClaim](ctx, c.Cluster,
-		corePath("persistentvolumeclaims", c.Namespace, ""), nil)
-	unbound := c.Values.Server.Replicas
+func checkUnboundClaims(ctx context.Context, t target, out *outcome, class string) (int, error) {
+	claims, err := list[corev1.PersistentVolumeClaim](ctx, t.Cluster,
+		corePath("persistentvolumeclaims", t.Namespace, ""), nil)
+	unbound := t.Values.Server.Replicas
 	for _, claim := range claims {
 		var ordinal int
 		if _, err := fmt.Sscanf(claim.Name, "data-chancery-%d", &ordinal); err != nil ||
-			ordinal >= c.Values.Server.Replicas {
+			ordinal >= t.Values.Server.Replicas {
 			continue
 		}
 		// Kubernetes gives a claim without a class the default one, once there is one.
-		getsDefault := claim.Spec.StorageClassName == nil && c.Values.Server.Storage.ClassName == ""
+		getsDefault := claim.Spec.StorageClassName == nil && t.Values.Server.Storage.ClassName == ""
 		if claim.Spec.VolumeName != "" {
 			unbound--
 		} else if classOf(&claim) != class && !getsDefault {
-			c.report(Failed, fmt.Sprintf("the unbound claim %s would be reused, and its StorageClass is %q, not %q",
+			out.report(Failed, fmt.Sprintf("the unbound claim %s would be reused, and its StorageClass is %q, not %q",
 				claim.Name, classOf(&claim), class),
-				fmt.Sprintf("kubectl -n %s delete persistentvolumeclaim %s", c.Namespace, claim.Name))
+				fmt.Sprintf("kubectl -n %s delete persistentvolumeclaim %s", t.Namespace, claim.Name))
 		}
 	}
 	return unbound, err
@@ -152,26 +152,26 @@ func classOf(claim *corev1.PersistentVolumeClaim) string {
 	return *claim.Spec.StorageClassName
 }
 
-// provisioner checks that an EBS class has its CSI driver, because EKS has the class gp2 even without that driver. Any
+// checkProvisioner checks that an EBS class has its CSI driver, because EKS has the class gp2 even without that driver. Any
 // other provisioner is assumed to work.
-func (c *check) provisioner(ctx context.Context, class storageClass) error {
+func checkProvisioner(ctx context.Context, t target, out *outcome, class storageClass) error {
 	const driver = "ebs.csi.aws.com"
 	if class.Provisioner == "kubernetes.io/aws-ebs" || class.Provisioner == driver {
-		installed, err := c.get(ctx, "/apis/storage.k8s.io/v1/csidrivers/"+driver, nil)
+		installed, err := t.get(ctx, "/apis/storage.k8s.io/v1/csidrivers/"+driver, nil)
 		if err != nil {
 			return err
 		}
 		if !installed {
-			c.report(Failed, fmt.Sprintf("StorageClass %s needs the CSI driver %s, which is not installed",
+			out.report(Failed, fmt.Sprintf("StorageClass %s needs the CSI driver %s, which is not installed",
 				class.Name, driver), "install the add-on aws-ebs-csi-driver, or "+setClass+"NAME")
 		}
 	}
-	return c.pass("StorageClass %s has the provisioner %s", class.Name, class.Provisioner)
+	return out.pass("StorageClass %s has the provisioner %s", class.Name, class.Provisioner)
 }
 
 // freeVolumes counts the unclaimed PersistentVolumes that a server's claim could bind.
-func (c *check) freeVolumes(ctx context.Context, class string, size resource.Quantity) (free int, err error) {
-	volumes, err := list[corev1.PersistentVolume](ctx, c.Cluster, "/api/v1/persistentvolumes", nil)
+func freeVolumes(ctx context.Context, t target, class string, size resource.Quantity) (free int, err error) {
+	volumes, err := list[corev1.PersistentVolume](ctx, t.Cluster, "/api/v1/persistentvolumes", nil)
 	for _, v := range volumes {
 		block := v.Spec.VolumeMode != nil && *v.Spec.VolumeMode == corev1.PersistentVolumeBlock
 		fits := v.Spec.Capacity.Storage().Cmp(size) >= 0 && slices.Contains(v.Spec.AccessModes, corev1.ReadWriteOnce)

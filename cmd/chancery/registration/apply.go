@@ -112,9 +112,9 @@ func (a *applyFlags) refuse(cmd *cobra.Command, unsupported bool, cause error) e
 // applied is the JSON output of `registration apply`.
 type applied struct {
 	DryRun      bool      `json:"dryRun"`
-	Created     []view    `json:"created"`
+	Created     []registrationJSON    `json:"created"`
 	Updated     []updated `json:"updated"`
-	Deleted     []view    `json:"deleted"`
+	Deleted     []registrationJSON    `json:"deleted"`
 	Unchanged   uint32    `json:"unchanged"`
 	Unlisted    uint32    `json:"unlisted"`
 	Notes       []string  `json:"notes,omitempty"`
@@ -122,19 +122,19 @@ type applied struct {
 }
 
 type updated struct {
-	Before view `json:"before"`
-	After  view `json:"after"`
+	Before registrationJSON `json:"before"`
+	After  registrationJSON `json:"after"`
 }
 
 func (a *applyFlags) print(cmd *cobra.Command, resp *adminv1.ApplyRegistrationsResponse, f *regfile.File) error {
 	result := applied{
-		a.dryRun, []view{}, []updated{}, []view{}, resp.GetUnchanged(), resp.GetUnlisted(), f.Notes, f.Unsupported,
+		a.dryRun, []registrationJSON{}, []updated{}, []registrationJSON{}, resp.GetUnchanged(), resp.GetUnlisted(), f.Notes, f.Unsupported,
 	}
 	var out bytes.Buffer
 	warned := map[string]bool{}
 	for _, c := range resp.GetChanges() {
-		before := viewOf(c.GetBefore())
-		after := viewOf(c.GetAfter())
+		before := jsonOf(c.GetBefore())
+		after := jsonOf(c.GetAfter())
 		switch {
 		case c.GetAfter() == nil:
 			result.Deleted = append(result.Deleted, before)

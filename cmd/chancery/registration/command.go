@@ -42,7 +42,7 @@ func createCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			r := viewOf(resp.GetRegistration())
+			r := jsonOf(resp.GetRegistration())
 			warn(cmd, append(resp.GetWarnings(), unmatched(r)...)...)
 			return printCreated(cmd.OutOrStdout(), o.Format, r, resp.GetExisted())
 		},
@@ -58,12 +58,12 @@ func listCommand() *cobra.Command {
 		Use: "list -c FILE|--admin ADDRESS", Short: "List registrations", Args: cli.NoArgs,
 		Long: "Prints the registrations, oldest first, with the number of enrolled machines that each applies to.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			all := []view{}
+			all := []registrationJSON{}
 			err := cli.EachPage(func(size uint32, token string) (string, error) {
 				q.PageSize = size
 				q.PageToken = token
 				page, err := call(cmd, o, q, adminv1.RegistrationsClient.ListRegistrations)
-				all = append(all, collect.Map(page.GetRegistrations(), viewOf)...)
+				all = append(all, collect.Map(page.GetRegistrations(), jsonOf)...)
 				return page.GetNextPageToken(), err
 			})
 			if err != nil {
@@ -90,7 +90,7 @@ func deleteCommand() *cobra.Command {
 				return err
 			}
 			warn(cmd, resp.GetWarnings()...)
-			return printDeleted(cmd.OutOrStdout(), o.Format, viewOf(resp.GetRegistration()))
+			return printDeleted(cmd.OutOrStdout(), o.Format, jsonOf(resp.GetRegistration()))
 		},
 	})
 }
@@ -117,14 +117,14 @@ func updateCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			after := viewOf(change.GetAfter())
+			after := jsonOf(change.GetAfter())
 			warn(cmd, append(change.GetWarnings(), unmatched(after)...)...)
 			message := "Updated registration %[1]s, now %[2]s: %[3]s.\n"
 			if after.ID == args[0] {
 				message = "Registration %[1]s is unchanged: %[3]s.\n"
 			}
 			return cli.Printf(cmd.OutOrStdout(), o.Format, struct {
-				view
+				registrationJSON
 				Replaces string `json:"replaces"`
 			}{after, args[0]}, message, args[0], after.ID, after)
 		},

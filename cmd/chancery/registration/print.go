@@ -16,8 +16,8 @@ import (
 	"github.com/chancery-project/chancery/machine/regfile"
 )
 
-// view is a registration in JSON output.
-type view struct {
+// registrationJSON is a registration in JSON output.
+type registrationJSON struct {
 	ID        string    `json:"id"`
 	SPIFFEID  string    `json:"spiffeId"`
 	Machine   string    `json:"machine,omitempty"`
@@ -37,8 +37,8 @@ type view struct {
 	KeyType      string   `json:"keyType,omitempty"`
 }
 
-func viewOf(r *adminv1.RegistrationInfo) view {
-	return view{
+func jsonOf(r *adminv1.RegistrationInfo) registrationJSON {
+	return registrationJSON{
 		r.GetId(), r.GetSpiffeId(), r.GetMachine(), r.GetGroup(), r.GetSelectors(), r.GetHint(),
 		r.GetCreated().AsTime().Truncate(time.Second), r.GetMachines(),
 		r.GetDnsNames(), r.GetCommonName(), lifetime(r.GetTtlSeconds()), lifetime(r.GetJwtTtlSeconds()),
@@ -62,7 +62,7 @@ func shortLifetime(s string) string {
 }
 
 // terms lists the names and lifetimes that are set.
-func (v view) terms() string {
+func (v registrationJSON) terms() string {
 	var all []string
 	for _, term := range [][2]string{
 		{"dns", strings.Join(v.DNSNames, ",")}, {"cn", v.CommonName}, {"key", v.KeyType},
@@ -85,18 +85,18 @@ func warn(cmd *cobra.Command, warnings ...string) {
 }
 
 // unmatched returns a warning if a registration applies to no machine.
-func unmatched(v view) []string {
+func unmatched(v registrationJSON) []string {
 	if v.Machines > 0 {
 		return nil
 	}
 	return []string{"no enrolled machine matches " + v.target() + " yet"}
 }
 
-func (v view) target() string { return regfile.Target{Machine: v.Machine, Group: v.Group}.String() }
+func (v registrationJSON) target() string { return regfile.Target{Machine: v.Machine, Group: v.Group}.String() }
 
-func (v view) selectors() string { return process.Printable(strings.Join(v.Selectors, " ")) }
+func (v registrationJSON) selectors() string { return process.Printable(strings.Join(v.Selectors, " ")) }
 
-func (v view) String() string {
+func (v registrationJSON) String() string {
 	text := fmt.Sprintf("%s for %s on %s", v.SPIFFEID, v.selectors(), v.target())
 	if terms := v.terms(); terms != "" {
 		text += ", with " + terms
@@ -104,35 +104,35 @@ func (v view) String() string {
 	return text
 }
 
-func printCreated(out io.Writer, format string, v view, existed bool) error {
+func printCreated(out io.Writer, format string, v registrationJSON, existed bool) error {
 	message := "Created registration %s: %s.\n"
 	if existed {
 		message = "Registration %s already exists: %s.\n"
 	}
 	return cli.Printf(out, format, struct {
-		view
+		registrationJSON
 		Existed bool `json:"existed"`
 	}{v, existed}, message, v.ID, v)
 }
 
-func printDeleted(out io.Writer, format string, v view) error {
+func printDeleted(out io.Writer, format string, v registrationJSON) error {
 	return cli.Printf(out, format, v, "Deleted registration %s: %s.\n"+
 		"SVIDs already issued stay valid until they expire; see `chancery revoke --help`.\n", v.ID, v)
 }
 
-func printList(out io.Writer, format string, views []view) error {
+func printList(out io.Writer, format string, all []registrationJSON) error {
 	if format == "json" {
-		return process.WriteJSON(out, map[string]any{"registrations": views})
+		return process.WriteJSON(out, map[string]any{"registrations": all})
 	}
-	if len(views) == 0 {
+	if len(all) == 0 {
 		_, err := fmt.Fprintln(out, "No registrations.")
 		return err
 	}
 	table := cli.Table{{"REGISTRATION", "SPIFFE ID", "FOR", "MACHINES", "SELECTORS", "HINT"}}
-	if slices.ContainsFunc(views, func(v view) bool { return v.terms() != "" }) {
+	if slices.ContainsFunc(all, func(v registrationJSON) bool { return v.terms() != "" }) {
 		table[0] = append(table[0], "NAMES AND LIFETIMES")
 	}
-	for _, v := range views {
+	for _, v := range all {
 		cells := []any{v.ID, v.SPIFFEID, v.target(), v.Machines, v.selectors(), v.Hint, v.terms()}
 		table.Add(cells[:len(table[0])]...)
 	}

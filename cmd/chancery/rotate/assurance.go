@@ -65,11 +65,8 @@ func lastRootRotation(s *statusJSON) int {
 }
 
 // unverified returns the line that follows a finished root rotation or migration x: how many consumers may lack the
-// current roots. a may be nil.
+// current roots.
 func (a *assuranceJSON) unverified(x *rotationJSON) (l lines) {
-	if a == nil {
-		return nil
-	}
 	u := a.RootUse
 	if u == nil {
 		return lines{"    Consumers that may lack the current roots: unknown, because no replica reported them."}
@@ -89,11 +86,8 @@ func (a *assuranceJSON) unverified(x *rotationJSON) (l lines) {
 	return l
 }
 
-// lines returns the three counts, and names up to most of the unconfirmed consumers. a may be nil.
+// lines returns the three counts, and names up to most of the unconfirmed consumers.
 func (a *assuranceJSON) lines(most int) (l lines) {
-	if a == nil {
-		return nil
-	}
 	l.add("Consumers: %d tested, %d confirmed, %d unconfirmed.", a.Proven, a.Acknowledged, a.Delivered)
 	shown := a.DeliveredTo[:min(len(a.DeliveredTo), most)]
 	for _, x := range shown {

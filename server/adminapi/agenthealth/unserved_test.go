@@ -18,41 +18,41 @@ import (
 var onNode = evidence.Origin{Cluster: "k", Node: "n1", NodeAgent: true}
 
 // reportState opens the stream of the node's agent.
-func (s *site) reportState(w *chanceryv1.WorkloadsState) *evidence.Stream {
+func (s *onePod) reportState(w *chanceryv1.WorkloadsState) *evidence.Stream {
 	stream := s.config.Ledger.Recorder.Open(webID, "")
 	stream.From(onNode)
 	pkitest.Must(0, stream.Report(&chanceryv1.ConsumersState{Agent: make([]byte, 16), Workloads: w}))
 	return stream
 }
 
-func (s *site) mounted(n uint32) *evidence.Stream {
+func (s *onePod) mounted(n uint32) *evidence.Stream {
 	return s.reportState(&chanceryv1.WorkloadsState{Mounted: &chanceryv1.MountedVolumes{Pods: map[string]uint32{"uid": n}}})
 }
 
 func TestAPodIsWaitingOnlyIfItLacksSomethingOfChancerys(t *testing.T) {
-	unreported := func(s *site) *evidence.Stream { return s.reportState(new(chanceryv1.WorkloadsState)) }
+	unreported := func(s *onePod) *evidence.Stream { return s.reportState(new(chanceryv1.WorkloadsState)) }
 	for name, c := range map[string]struct {
-		set  func(*site)
+		set  func(*onePod)
 		want string
 	}{
-		"its node has never had an agent": {func(*site) {}, "WAITING"},
-		"it has no volume":                {func(s *site) { s.mounted(0) }, "WAITING"},
-		"it has one of two":               {func(s *site) { s.mounted(1) }, "WAITING"},
-		"its proxy is not ready":          {func(s *site) { s.mounted(2); s.pod.Wait.Proxy = "it is not ready" }, "WAITING"},
-		"the agent had left before": {func(s *site) {
+		"its node has never had an agent": {func(*onePod) {}, "WAITING"},
+		"it has no volume":                {func(s *onePod) { s.mounted(0) }, "WAITING"},
+		"it has one of two":               {func(s *onePod) { s.mounted(1) }, "WAITING"},
+		"its proxy is not ready":          {func(s *onePod) { s.mounted(2); s.pod.Wait.Proxy = "it is not ready" }, "WAITING"},
+		"the agent had left before": {func(s *onePod) {
 			unreported(s).Close()
 			time.Sleep(time.Second)
 			s.pod.Wait.Since++
 		}, "WAITING"},
 
-		"it has both":                {func(s *site) { s.mounted(2) }, ""},
-		"the agent restarts":         {func(s *site) { s.mounted(2).Close() }, ""},
-		"the agent does not know":    {func(s *site) { unreported(s) }, ""},
-		"that agent restarts":        {func(s *site) { unreported(s).Close() }, ""},
-		"its identity is revoked":    {func(s *site) { s.revoked = true }, ""},
-		"the pod watch is not fresh": {func(s *site) { s.unsynced = true }, ""},
+		"it has both":                {func(s *onePod) { s.mounted(2) }, ""},
+		"the agent restarts":         {func(s *onePod) { s.mounted(2).Close() }, ""},
+		"the agent does not know":    {func(s *onePod) { unreported(s) }, ""},
+		"that agent restarts":        {func(s *onePod) { unreported(s).Close() }, ""},
+		"its identity is revoked":    {func(s *onePod) { s.revoked = true }, ""},
+		"the pod watch is not fresh": {func(s *onePod) { s.unsynced = true }, ""},
 	} {
-		inSite(t, func(s *site) {
+		inSite(t, func(s *onePod) {
 			s.pod.Pending = true
 			s.pod.Wait = &podwatch.Wait{Since: time.Now().Unix(), Volumes: 2}
 			c.set(s)
@@ -69,7 +69,7 @@ func TestAPodIsWaitingOnlyIfItLacksSomethingOfChancerys(t *testing.T) {
 }
 
 func TestAPodThatUsesItsSVIDHasItsVolumes(t *testing.T) {
-	inSite(t, func(s *site) {
+	inSite(t, func(s *onePod) {
 		s.pod.Wait = &podwatch.Wait{Since: time.Now().Unix(), Volumes: 3}
 		s.reportState(&chanceryv1.WorkloadsState{
 			Mounted: new(chanceryv1.MountedVolumes),
@@ -83,7 +83,7 @@ func TestAPodThatUsesItsSVIDHasItsVolumes(t *testing.T) {
 }
 
 func TestAPodWithoutItsProxyHasTimeOnlyForARollout(t *testing.T) {
-	inSite(t, func(s *site) {
+	inSite(t, func(s *onePod) {
 		s.unserved.LacksProxy = true
 		s.expect("created after the label", "UNINJECTED")
 		s.unserved.OptedInLater = time.Now()
@@ -95,7 +95,7 @@ func TestAPodWithoutItsProxyHasTimeOnlyForARollout(t *testing.T) {
 }
 
 func TestAFrozenVolumeIsNotCurrent(t *testing.T) {
-	inSite(t, func(s *site) {
+	inSite(t, func(s *onePod) {
 		s.report(onNode)
 		s.expect("with the whole volume", "CURRENT")
 		s.pod.Frozen = true
@@ -116,7 +116,7 @@ func TestARestartIsAdvisedOnlyIfItMayHelp(t *testing.T) {
 		{"NAME_NOT_ALLOWED", false, "(cause); restart "},
 		{"", true, "(its ServiceAccount web was deleted; create it again); restart "},
 	} {
-		inSite(t, func(s *site) {
+		inSite(t, func(s *onePod) {
 			s.accountDeleted = c.accountDeleted
 			s.reportState(&chanceryv1.WorkloadsState{Listed: []*chanceryv1.ReportedWorkload{{
 				PodUid: "uid", Invalid: true, Why: "cause", Refusal: c.refusal,
@@ -129,7 +129,7 @@ func TestARestartIsAdvisedOnlyIfItMayHelp(t *testing.T) {
 }
 
 func TestAProxysRefusalIsTheCauseUntilItsNextCertificate(t *testing.T) {
-	inSite(t, func(s *site) {
+	inSite(t, func(s *onePod) {
 		s.call("linkerd", webID)
 		time.Sleep(2 * time.Hour)
 		s.refusal = &adminv1.RecentRefusal{Reason: "KEY_TYPE", Detail: "no RSA", Last: timestamppb.Now()}

@@ -20,8 +20,8 @@ import (
 	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
-// site is a replica with one pod, shop/web on the node n1.
-type site struct {
+// onePod is a replica with one pod, shop/web on the node n1.
+type onePod struct {
 	*testing.T
 	*Workloads
 	pod              *podwatch.Pod // nil if it is gone
@@ -39,18 +39,18 @@ const webID = "spiffe://example.org/ns/shop/sa/web"
 
 var webHash = delivered.HashPod("k", "uid")
 
-func (s *site) PodsKnown() (watched, synced bool) { return true, !s.unsynced }
-func (s *site) LivePod([16]byte) *podwatch.Pod    { return s.pod }
-func (s *site) LivePodsOn(string) []*podwatch.Pod {
+func (s *onePod) PodsKnown() (watched, synced bool) { return true, !s.unsynced }
+func (s *onePod) LivePod([16]byte) *podwatch.Pod    { return s.pod }
+func (s *onePod) LivePodsOn(string) []*podwatch.Pod {
 	if s.pod == nil {
 		return nil
 	}
 	return []*podwatch.Pod{s.pod}
 }
 
-func (s *site) Last(_, _ string) *adminv1.RecentRefusal { return s.refusal }
-func (s *site) AccountDeleted(_, _ string) bool         { return s.accountDeleted }
-func (s *site) UnservedPods() map[string][]podauth.Unserved {
+func (s *onePod) Last(_, _ string) *adminv1.RecentRefusal { return s.refusal }
+func (s *onePod) AccountDeleted(_, _ string) bool         { return s.accountDeleted }
+func (s *onePod) UnservedPods() map[string][]podauth.Unserved {
 	s.unserved.Pod = s.pod
 	if s.pod == nil || (s.pod.Wait == nil && !s.pod.Frozen && !s.unserved.LacksProxy) {
 		return nil
@@ -58,9 +58,9 @@ func (s *site) UnservedPods() map[string][]podauth.Unserved {
 	return map[string][]podauth.Unserved{"n1": {s.unserved}}
 }
 
-func inSite(t *testing.T, test func(*site)) {
+func inSite(t *testing.T, test func(*onePod)) {
 	synctest.Test(t, func(t *testing.T) {
-		s := &site{T: t, expects: true, pod: &podwatch.Pod{
+		s := &onePod{T: t, expects: true, pod: &podwatch.Pod{
 			Template: &podwatch.Template{Namespace: "shop", Account: "web"}, Name: "web", Node: "n1", Hash: webHash,
 		}}
 		s.state.Authorities = []document.Authority{
@@ -82,14 +82,14 @@ func inSite(t *testing.T, test func(*site)) {
 }
 
 // call records a certificate for an hour.
-func (s *site) call(api, caller string) {
+func (s *onePod) call(api, caller string) {
 	s.config.Ledger.Recorder.ToClient(evidence.Client{
 		Cluster: "k", Pod: webHash[:], Identity: webID, Caller: caller, API: api, Renews: true,
 	}, evidence.Leaf{Issuer: "bb", NotAfter: time.Now().Add(time.Hour)})
 }
 
 // report opens the stream of an agent, whose one workload has an SVID for an hour.
-func (s *site) report(o evidence.Origin) *evidence.Stream {
+func (s *onePod) report(o evidence.Origin) *evidence.Stream {
 	stream := s.config.Ledger.Recorder.Open(webID, "")
 	stream.From(o)
 	pkitest.Must(0, stream.Report(&chanceryv1.ConsumersState{
@@ -102,7 +102,7 @@ func (s *site) report(o evidence.Origin) *evidence.Stream {
 }
 
 // expect checks the states of all workloads. It returns their examples.
-func (s *site) expect(when, want string) (examples string) {
+func (s *onePod) expect(when, want string) (examples string) {
 	s.Helper()
 	v := s.newPass()
 	v.describe = true
@@ -125,20 +125,20 @@ func (s *site) expect(when, want string) (examples string) {
 }
 
 // holders start each kind of workload that is judged, and say what to restart.
-var holders = map[string]func(*site){
-	"pod shop/web": func(s *site) { s.call("linkerd", webID) },
-	"the ztunnel pod on node n1": func(s *site) {
+var holders = map[string]func(*onePod){
+	"pod shop/web": func(s *onePod) { s.call("linkerd", webID) },
+	"the ztunnel pod on node n1": func(s *onePod) {
 		s.pod.Ambient = true
 		s.call("istio", "spiffe://example.org/ns/istio-system/sa/ztunnel")
 	},
-	"the agent's pod on node n1": func(s *site) {
+	"the agent's pod on node n1": func(s *onePod) {
 		s.report(evidence.Origin{Cluster: "k", Node: "n1", NodeAgent: true}).Close()
 	},
 }
 
 func TestAPodsSVIDIsJudgedByItsAgeAndItsIssuer(t *testing.T) {
 	for restart, start := range holders {
-		inSite(t, func(s *site) {
+		inSite(t, func(s *onePod) {
 			start(s)
 			time.Sleep(49 * time.Minute)
 			s.expect("after Linkerd's renewal is due", "CURRENT")
@@ -171,16 +171,16 @@ func TestAPodsSVIDIsJudgedByItsAgeAndItsIssuer(t *testing.T) {
 
 func TestExpiredSVIDsThatAreNoFinding(t *testing.T) {
 	for name, c := range map[string]struct {
-		change func(*site)
+		change func(*onePod)
 		want   string
 	}{
-		"gone":     {func(s *site) { s.pod = nil }, ""},
-		"starting": {func(s *site) { s.pod.Pending = true }, ""},
-		"revoked":  {func(s *site) { s.revoked = true }, ""},
-		"unlisted": {func(s *site) { s.pod, s.unsynced = nil, true }, "UNKNOWN"},
+		"gone":     {func(s *onePod) { s.pod = nil }, ""},
+		"starting": {func(s *onePod) { s.pod.Pending = true }, ""},
+		"revoked":  {func(s *onePod) { s.revoked = true }, ""},
+		"unlisted": {func(s *onePod) { s.pod, s.unsynced = nil, true }, "UNKNOWN"},
 	} {
 		for restart, start := range holders {
-			inSite(t, func(s *site) {
+			inSite(t, func(s *onePod) {
 				start(s)
 				time.Sleep(2 * time.Hour)
 				c.change(s)
@@ -192,7 +192,7 @@ func TestExpiredSVIDsThatAreNoFinding(t *testing.T) {
 }
 
 func TestOnlySidecarsAmongIstiosClientsAreJudged(t *testing.T) {
-	inSite(t, func(s *site) {
+	inSite(t, func(s *onePod) {
 		s.call("istio", webID)
 		s.expect("a gateway", "UNOBSERVED")
 		time.Sleep(2 * time.Hour)
@@ -210,7 +210,7 @@ func TestOnlySidecarsAmongIstiosClientsAreJudged(t *testing.T) {
 }
 
 func TestARenewalThatARestartDelaysIsUnknown(t *testing.T) {
-	inSite(t, func(s *site) {
+	inSite(t, func(s *onePod) {
 		s.call("linkerd", webID)
 		time.Sleep(time.Hour*12/13 + 2*time.Second)
 		s.started = time.Now()
@@ -221,7 +221,7 @@ func TestARenewalThatARestartDelaysIsUnknown(t *testing.T) {
 }
 
 func TestTheWorkloadsOfAMachine(t *testing.T) {
-	inSite(t, func(s *site) {
+	inSite(t, func(s *onePod) {
 		origin := evidence.Origin{Cluster: "machines", Node: "vm1", Machine: "vm1", MachineUID: "1"}
 		stream := s.report(origin)
 		time.Sleep(50*time.Minute + reportTime - time.Second)
@@ -246,7 +246,7 @@ func TestTheWorkloadsOfAMachine(t *testing.T) {
 }
 
 func TestAnAgentThatIsCutOffJustAfterARenewal(t *testing.T) {
-	inSite(t, func(s *site) {
+	inSite(t, func(s *onePod) {
 		origin := evidence.Origin{Cluster: "machines", Node: "vm1", Machine: "vm1", MachineUID: "1"}
 		stream := s.report(origin)
 		time.Sleep(30 * time.Minute)
@@ -261,7 +261,7 @@ func TestAnAgentThatIsCutOffJustAfterARenewal(t *testing.T) {
 }
 
 func TestARemovedReplicaMayHaveRenewed(t *testing.T) {
-	inSite(t, func(s *site) {
+	inSite(t, func(s *onePod) {
 		service := New(Config{Workloads: s.Workloads})
 		before := func() *adminv1.WorkloadSurvey { return pkitest.Must(service.SurveyWorkloads(t.Context(), nil)) }
 		if d := before().GetUnrecordedBefore(); d != nil {

@@ -15,23 +15,23 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// viaLog marks a certificate from the issuance log, which does not say what kind of holder has requested it.
+// viaLog marks a certificate from the issuance log, which does not say what kind of agent has requested it.
 const viaLog = "log"
 
-// byHolder has certificates by holder.name, the oldest first.
-type byHolder map[string][]issuedCertificate
+// byWorkload has certificates by workloadKey.name, the oldest first.
+type byWorkload map[string][]issuedCertificate
 
 // earlierTable has the certificates that this replica issued before it started. It is read on first use.
 type earlierTable struct {
 	reading singleflight.Group
-	all     atomic.Value // byHolder
+	all     atomic.Value // byWorkload
 }
 
 // issuedEarlier returns the unexpired certificates that this replica issued before it started. It returns nil if the
 // log cannot be read within queryTimeout; the read then continues for the next call.
-func (s *Service) issuedEarlier(ctx context.Context) byHolder {
+func (s *Service) issuedEarlier(ctx context.Context) byWorkload {
 	if s.config.Log == nil || time.Since(s.started) > max(s.config.Profile.MaxTTL(), ca.DefaultMaxTTL) {
-		s.earlier.all.Store(byHolder{}) // all have expired
+		s.earlier.all.Store(byWorkload{}) // all have expired
 	}
 	if s.earlier.all.Load() == nil {
 		select {
@@ -39,13 +39,13 @@ func (s *Service) issuedEarlier(ctx context.Context) byHolder {
 		case <-time.After(queryTimeout):
 		}
 	}
-	all, _ := s.earlier.all.Load().(byHolder)
+	all, _ := s.earlier.all.Load().(byWorkload)
 	return all
 }
 
 // readEarlier fills s.earlier from the issuance log, with at most maxIssued certificates of pods and machines.
 func (s *Service) readEarlier(ctx context.Context) error {
-	all := byHolder{}
+	all := byWorkload{}
 	count := 0
 	err := s.config.Log.EachUnexpired(ctx, func(c *x509.Certificate) {
 		a, _ := ca.AttestationOf(c)

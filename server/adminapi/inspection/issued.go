@@ -24,8 +24,8 @@ const (
 	sweepInterval = time.Minute
 )
 
-// holder is a pod or a machine, and the kind of agent that serves it.
-type holder struct{ kind, name string } // name is the pod's hash, or the machine's name
+// workloadKey is a pod or a machine, and the kind of agent that serves it.
+type workloadKey struct{ kind, name string } // name is the pod's hash, or the machine's name
 
 type issuedCertificate struct {
 	id     trust.ID
@@ -33,22 +33,22 @@ type issuedCertificate struct {
 	issued time.Time
 }
 
-// issuedTable has, for each holder, the last certificate of each identity that its agent was issued.
+// issuedTable has, for each workload, the last certificate of each identity that its agent was issued.
 type issuedTable struct {
 	mu    sync.Mutex
-	all   map[holder][]issuedCertificate
+	all   map[workloadKey][]issuedCertificate
 	count int
 	swept time.Time
 }
 
 // add records a certificate in place of an earlier one with the same path. A new identity is ignored if the table is
-// full. At most once per sweepInterval, add drops the holders whose certificates have all expired.
-func (t *issuedTable) add(h holder, c issuedCertificate) {
+// full. At most once per sweepInterval, add drops the workloads whose certificates have all expired.
+func (t *issuedTable) add(h workloadKey, c issuedCertificate) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if c.issued.Sub(t.swept) > sweepInterval {
 		t.swept = c.issued
-		maps.DeleteFunc(t.all, func(_ holder, all []issuedCertificate) bool {
+		maps.DeleteFunc(t.all, func(_ workloadKey, all []issuedCertificate) bool {
 			if slices.ContainsFunc(all, func(o issuedCertificate) bool { return o.leaf.NotAfter.After(c.issued) }) {
 				return false
 			}
@@ -65,7 +65,7 @@ func (t *issuedTable) add(h holder, c issuedCertificate) {
 	}
 }
 
-func (t *issuedTable) of(h holder) []issuedCertificate {
+func (t *issuedTable) of(h workloadKey) []issuedCertificate {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return slices.Clone(t.all[h])
@@ -73,11 +73,11 @@ func (t *issuedTable) of(h holder) []issuedCertificate {
 
 // IssuedToAgent records a certificate under its pod or machine. It ignores one that is bound to neither.
 func (s *Service) IssuedToAgent(c csr.AgentCertificate) {
-	h := holder{kindSidecar, string(c.PodHash)}
+	h := workloadKey{kindSidecar, string(c.PodHash)}
 	if c.NodeMode {
 		h.kind = kindNode
 	} else if c.Caller.Machine != "" {
-		h = holder{kindMachine, c.Caller.Machine}
+		h = workloadKey{kindMachine, c.Caller.Machine}
 	}
 	if h.name != "" {
 		s.issued.add(h, issuedCertificate{c.ID, c.Leaf, time.Now()})

@@ -244,11 +244,11 @@ func (s *Service) issuedTo(
 			}))
 		}
 	}
-	holders := []holder{{kindSidecar, w.hash}, {kindNode, w.hash}}
+	keys := []workloadKey{{kindSidecar, w.hash}, {kindNode, w.hash}}
 	if w.isMachine() {
-		holders = []holder{{kindMachine, w.node}}
+		keys = []workloadKey{{kindMachine, w.node}}
 	}
-	for _, h := range holders {
+	for _, h := range keys {
 		for _, c := range s.issued.of(h) {
 			add(h.kind, c.id.String(), &c.leaf, c.issued)
 		}
@@ -260,7 +260,7 @@ func (s *Service) issuedTo(
 		}
 		add(via, h.Client.Identity, h.Leaf, h.Issued)
 	}
-	for _, c := range slices.Backward(s.issuedEarlier(ctx)[holders[0].name]) {
+	for _, c := range slices.Backward(s.issuedEarlier(ctx)[keys[0].name]) {
 		add(viaLog, c.id.String(), &c.leaf, c.issued)
 	}
 	return all

@@ -82,15 +82,15 @@ func teamEntry(name string, entry any) bool {
 	return target && names && teamPath(r.Path) && teamCommonNames.has(r.CommonName)
 }
 
-// teamWorld is a server with the entries, certificates and revocations of two teams. Some names of the first are also
+// twoTeams is a server with the entries, certificates and revocations of two teams. Some names of the first are also
 // used by the second. The word "secret" is in every value that no request has, and that the first may not read.
-type teamWorld struct {
+type twoTeams struct {
 	remoteServer
 	leaves []*x509.Certificate
 }
 
-func startTeams(t *testing.T) *teamWorld {
-	w := &teamWorld{remoteServer: startRemote(t, teamScopes)}
+func startTeams(t *testing.T) *twoTeams {
+	w := &twoTeams{remoteServer: startRemote(t, teamScopes)}
 	w.populate()
 	key := must(ca.GenerateKey(ca.P256))
 	issuer := must(w.state.authority.Signing.Issuer())
@@ -124,7 +124,7 @@ func startTeams(t *testing.T) *teamWorld {
 }
 
 // populate stores the entries, and puts back those that a test has removed.
-func (w *teamWorld) populate() {
+func (w *twoTeams) populate() {
 	now := time.Now().UTC().Truncate(time.Second)
 	must(0, w.state.rows.Change(w.t.Context(), func(tx *rows.Tx) error {
 		for name, m := range map[string]document.Machine{
@@ -170,7 +170,7 @@ func (w *teamWorld) populate() {
 }
 
 // entries returns every entry by its kind and name.
-func (w *teamWorld) entries() map[[2]string]any {
+func (w *twoTeams) entries() map[[2]string]any {
 	all := map[[2]string]any{}
 	addEntries(all, "machine", rows.Machines.Find(w.state.rows))
 	addEntries(all, "token", rows.JoinTokens.Find(w.state.rows))
@@ -189,7 +189,7 @@ func addEntries[T any](all map[[2]string]any, kind string, entries []rows.Entry[
 // crosses just one boundary.
 type requests struct {
 	*rand.Rand
-	w *teamWorld
+	w *twoTeams
 }
 
 func (g requests) oneOf(values ...string) string { return values[g.IntN(len(values))] }

@@ -77,7 +77,7 @@ func TestTheServerAndBothChecksRefuseMissingRows(t *testing.T) {
 	t.Parallel()
 	s := initialized(t, "")
 	s.says("config check", 0, "")
-	st := pkitest.Must(pkitest.Must(server.Load(s.path("server.yaml"))).OpenState(t.Context()))
+	st := pkitest.Must(pkitest.Must(server.Load(s.path("server.yaml"))).Storage.OpenState(t.Context()))
 	err := replica.Change(t.Context(), st.Store, st.Sealer, func(next *document.Document) error {
 		lost := document.Shard{Digest: bytes.Repeat([]byte{1}, 32), Stamp: "lost"}
 		next.Rows = &document.Rows{Shards: map[int]document.Shard{0: lost}}

@@ -128,7 +128,7 @@ func findServer(cmd *cobra.Command, args []string) error {
 	}
 	settings, mistake := server.Load(file)
 	if mistake == nil {
-		adminflags.RememberSocket(cmd, file, settings.AdminSocket())
+		adminflags.RememberSocket(cmd, file, settings.Storage.AdminSocket())
 		return nil
 	}
 	if isAgentConfig(file) {
@@ -202,7 +202,7 @@ func selectDefault(cmd *cobra.Command) error {
 	case flags.Changed("log"): // --log excludes -c, so set --admin
 		settings, mistake := server.Load(config)
 		if mistake == nil {
-			return flags.Lookup("admin").Value.Set(settings.AdminSocket())
+			return flags.Lookup("admin").Value.Set(settings.Storage.AdminSocket())
 		}
 		if socket := socketDespiteMistake(cmd, config, mistake); socket != "" {
 			return flags.Lookup("admin").Value.Set(socket)
@@ -239,7 +239,7 @@ func hasServerState(config string) bool {
 		return false
 	}
 	s, err := server.Load(config)
-	return err != nil || !isMissing(s.RootsFile()) || !isMissing(s.AdminSocket())
+	return err != nil || !isMissing(s.Storage.RootsFile()) || !isMissing(s.Storage.AdminSocket())
 }
 
 // agentIsSetUp reports whether an agent's config is valid and, on a machine, has an enrollment.

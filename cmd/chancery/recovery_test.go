@@ -593,10 +593,10 @@ func bundleKeyLostTest(t *testing.T, blocks []string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	st, err := settings.OpenState(t.Context())
+	st, err := settings.Storage.OpenState(t.Context())
 	if err == nil {
 		err = replica.Change(t.Context(), st.Store, st.Sealer, func(next *document.Document) error {
-			next.State(settings.Domain()).BundleKey.Key[20] ^= 1
+			next.State(settings.Storage.Domain()).BundleKey.Key[20] ^= 1
 			return nil
 		})
 		st.Store.Close()

@@ -25,7 +25,7 @@ func (s site) load() (data []byte, version uint64) {
 	}
 	settings, err := server.Load(s.path("server.yaml"))
 	check(s.T, err)
-	stored, err := settings.OpenState(s.Context())
+	stored, err := settings.Storage.OpenState(s.Context())
 	check(s.T, err)
 	defer stored.Store.Close()
 	return stored.Data, stored.Document.Version

@@ -65,7 +65,7 @@ func TestARegistrationChoosesItsKeyType(t *testing.T) {
 func TestAnExistingInstallationTurnsOnDerivedNames(t *testing.T) {
 	t.Parallel()
 	s := NewServer(t, serverYAML{})
-	stored := pkitest.Must(pkitest.Must(server.Load(s.Config)).OpenState(t.Context()))
+	stored := pkitest.Must(pkitest.Must(server.Load(s.Config)).Storage.OpenState(t.Context()))
 	check(t, replica.Change(t.Context(), stored.Store, stored.Sealer, func(d *document.Document) error {
 		d.DerivedNames = false
 		return nil

@@ -89,7 +89,7 @@ func (s *sim) reloadServers(c *site) {
 		}
 		c.configs[r.Name] = s.read(r.WriteConfig())
 		var err error
-		s.await(func() { r.Do(func() { err = running.(*server.Server).Reload() }) })
+		s.await(func() { r.Do(func() { err = running.(*server.Server).Reloader.Reload() }) })
 		if err != nil {
 			s.fail("effect: reload", "%s: %v", r.Name, err)
 		}

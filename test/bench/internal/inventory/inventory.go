@@ -37,7 +37,7 @@ func (f Fleet) Seed(ctx context.Context, binary, config string) (ed25519.Private
 	if err != nil {
 		return nil, err
 	}
-	st, err := settings.OpenState(ctx)
+	st, err := settings.Storage.OpenState(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -23,11 +23,13 @@ func (s *Server) assembleIssuance(byName map[string]csr.ClusterConfig) (more []*
 	s.sampler = openSampler(state.logger, state.registry)
 	s.requests = csr.NewMetrics(state.registry)
 	s.issuer, err = csr.NewService(csr.Config{
-		Authority: state.authority.Signing, Distributor: d, Agents: d.Agents(), Bundles: d.Bundles(), Aliases: c.aliases,
+		Authority: state.authority.Signing, Distributor: d, Agents: d.Agents(), Bundles: d.Bundles(),
+		Aliases: c.aliases,
 		Profile: c.profile, Clusters: byName, Admission: c.admission,
 		Log: state.log, Sampler: s.sampler, Logger: state.logger, Metrics: s.requests,
 		MaxConnectionAge: c.connections.MaxAge, DrainDelay: c.connections.DrainDelay,
-		OldRoot: s.onDemand, MinTLSVersion: c.minTLS, Registrations: s.registrations, Machines: s.machines.Authenticator,
+		OldRoot: s.onDemand, MinTLSVersion: c.minTLS, Registrations: s.registrations,
+		Machines: s.machines.Authenticator,
 		Observer: observers{s.inspection, s.agentHealth}, Names: s.names, DerivesNames: state.derivesNames,
 	})
 	if err != nil {

@@ -181,7 +181,8 @@ func (k *stateCheck) checkReplica(ctx context.Context) error {
 	c := replica.Config{Name: s.State.Replica, Domain: s.Storage.domain, Sealer: k.sealer, Issuance: k.log}
 	_, missing := os.Stat(s.Storage.store.MarkFile())
 	// A running server's own mark follows its document, and a start removes one from before a recovery.
-	if missing != nil || (k.running == nil && !s.Storage.MarkPredatesRecovery(k.doc.Of(s.Storage.domain).Recovered, k.sealer)) {
+	if missing != nil ||
+		(k.running == nil && !s.Storage.MarkPredatesRecovery(k.doc.Of(s.Storage.domain).Recovered, k.sealer)) {
 		c.MarkFile = s.Storage.store.MarkFile()
 	}
 	err := c.Check(k.doc, k.data)
@@ -209,7 +210,8 @@ func (k *stateCheck) checkKey(ctx context.Context, issuer *document.Authority) e
 	if isService(s.Keys) || isService(s.Previous.Keys) {
 		return config.Inconclusive(errors.New("the check does not open a key store, because a wrong PIN could lock it"))
 	}
-	stores := sources.OpenKeyStores(ctx, s.Sources.keys, s.Sources.previousKeys, k.sealer, slog.New(slog.DiscardHandler))
+	stores := sources.OpenKeyStores(ctx, s.Sources.keys, s.Sources.previousKeys, k.sealer,
+		slog.New(slog.DiscardHandler))
 	defer stores.Close()
 	c.Keys = stores.Store()
 	if r := k.running; r != nil && r.started.Keys == s.Keys && r.started.Previous.Keys == s.Previous.Keys {

@@ -28,8 +28,9 @@ func openDistribution(
 		renewalAge = max(renewalAge, cluster.RenewalAge())
 	}
 	config := distribute.Config{
-		Domain: s.domain, Authority: s.authority, Sealer: s.sealer, Issuance: s.issuance, StatusRecords: s.statusRecords,
-		Keys: s.keys.Store(), Log: s.log, Clusters: slices.Collect(maps.Keys(byName)), RenewalAge: renewalAge,
+		Domain: s.domain, Authority: s.authority, Sealer: s.sealer, Issuance: s.issuance,
+		StatusRecords: s.statusRecords,
+		Keys:          s.keys.Store(), Log: s.log, Clusters: slices.Collect(maps.Keys(byName)), RenewalAge: renewalAge,
 		ActorOf: access.ActorOf, Extensions: hooks.Sync, Own: s.certificate,
 		Profile: c.profile, Logger: s.logger, Metrics: s.registry,
 		ConsumersFile: filepath.Join(c.State.Dir, "consumers.sealed"),

@@ -15,7 +15,8 @@ func openFederation(
 	c := s.settings
 	f, err := federation.Open(federation.Config{
 		Wrap: jwt.Discovery.Wrap, Followed: followed.Fetches, Endorse: d.Endorse,
-		Settings: c.federation, Domain: s.domain, Aliases: c.aliases, Authority: s.authority, Log: s.log, Own: s.certificate,
+		Settings: c.federation, Domain: s.domain, Aliases: c.aliases, Authority: s.authority, Log: s.log,
+		Own:     s.certificate,
 		ActorOf: access.ActorOf, RecordRead: s.reads.Record, Logger: s.logger, Metrics: s.registry,
 	})
 	if err != nil {

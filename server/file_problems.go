@@ -17,7 +17,8 @@ func fileProblems(
 	invalid := invalidFiles(machines.Methods.Broken(), others, s.settings.Parent)
 	if err := s.authority.SavedKeys.Err(); err != nil {
 		invalid = append(invalid,
-			InvalidFile{s.settings.Storage.SavedKeys(), "cannot be updated, so a restart may need valid issuer files", err})
+			InvalidFile{s.settings.Storage.SavedKeys(), "cannot be updated, so a restart may need valid issuer files",
+				err})
 	}
 	for _, f := range invalid {
 		all = append(all, health.Warn("file.invalid", f.Subject, f.Effect, f.Err.Error())...)

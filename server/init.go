@@ -92,7 +92,8 @@ func InitWithRoots(ctx context.Context, s *Settings, roots []*x509.Certificate, 
 	config := authority.Config{
 		Domain: s.Storage.domain, Store: st, Sealer: sealer, Log: log, Logger: slog.New(slog.DiscardHandler),
 		Replica: s.Storage.store.Replica(), MarkFile: s.Storage.store.MarkFile(),
-		Plugged: pluggedIn(s.Issuer), IssuanceLog: listed, Keys: keyStore, KeyType: s.Sources.keys.Type(), RootTTL: s.lifetimes.Root,
+		Plugged: pluggedIn(s.Issuer), IssuanceLog: listed, Keys: keyStore, KeyType: s.Sources.keys.Type(),
+		RootTTL:   s.lifetimes.Root,
 		IssuerTTL: s.lifetimes.Issuer, Roots: roots, IssuerKeyType: s.Sources.keys.IssuerType(),
 		SVIDKeyType: s.Sources.keys.SVIDKeyType(), Profiles: s.Profiles(), DerivedNames: true, CrossSign: new(true),
 	}

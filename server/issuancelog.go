@@ -120,7 +120,8 @@ func FirstIssuanceLog(dir string, c authority.Config, doc *document.Document) (m
 func attachIssuanceLog(
 	ctx context.Context, s *Settings, st store.Store, sealer *keys.Sealer, doc *document.Document,
 ) (made bool, err error) {
-	c := replica.Config{Name: cmp.Or(s.Storage.store.Replica(), "server"), Domain: s.Storage.domain, Store: st, Sealer: sealer}
+	c := replica.Config{Name: cmp.Or(s.Storage.store.Replica(), "server"), Domain: s.Storage.domain, Store: st,
+		Sealer: sealer}
 	own := doc.Own(c.Name, "")
 	if s.IssuanceLog == "" || own == nil || own.Key != "" {
 		return false, nil

@@ -34,7 +34,8 @@ func rememberNode(dir string, logger *slog.Logger) []string {
 		err = durable.Replace(path, []byte(strings.Join(nodes, "\n")+"\n"), 0o600)
 	}
 	if err != nil {
-		logger.Warn("cannot record this server's node, so a later `revoke --node` may not mention it", "reason", err.Error())
+		logger.Warn("cannot record this server's node, so a later `revoke --node` may not mention it", "reason",
+			err.Error())
 	}
 	return nodes
 }

@@ -90,7 +90,8 @@ func withAuthority(
 		defer keyStore.Close()
 	}
 	c := authority.Config{
-		Domain: s.Storage.domain, Store: st, Sealer: sealer, Log: log, Logger: logger, Replica: s.Storage.store.Replica(),
+		Domain: s.Storage.domain, Store: st, Sealer: sealer, Log: log, Logger: logger,
+		Replica:  s.Storage.store.Replica(),
 		MarkFile: s.Storage.store.MarkFile(), Plugged: pluggedIn(s.Issuer), IssuanceLog: listed,
 		Profiles: s.Profiles(), Keys: keyStore, KeyType: s.Sources.keys.Type(), RootTTL: s.lifetimes.Root,
 		IssuerTTL: s.lifetimes.Issuer, IssuerKeyType: s.Sources.keys.IssuerType(),

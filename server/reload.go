@@ -101,7 +101,8 @@ func (r *Reloader) readConfigChange() (change configChange, err error) {
 	// The host matters only to keys that need a restart. Its faults must not keep an admin from being removed.
 	check := &config.Check{OnHost: len(change.restart) > 0}
 	err = checkStart(context.Background(), change.file, check, &runningServer{
-		started: s.settings, current: s.current.Load(), sealer: s.sealer, keys: s.keys.Store(), document: s.authority.Document,
+		started: s.settings, current: s.current.Load(), sealer: s.sealer, keys: s.keys.Store(),
+		document: s.authority.Document,
 	})
 	for _, skipped := range check.Skipped {
 		if slices.ContainsFunc(change.restart, func(key string) bool { return groupOf(key) == groupOf(skipped.Key) }) {

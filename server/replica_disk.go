@@ -54,7 +54,8 @@ func afterRecovery(s *replicaState, r *document.Recovered) (*keys.Sealer, error)
 		return nil, err
 	}
 	c := s.settings
-	if key, err := issuelog.PublicKey(c.IssuanceLog); c.IssuanceLog != "" && err == nil && slices.Contains(r.Logs, key) {
+	if key, err := issuelog.PublicKey(c.IssuanceLog); c.IssuanceLog != "" && err == nil &&
+		slices.Contains(r.Logs, key) {
 		aside := filepath.Clean(c.IssuanceLog) + ".before-" + r.Time.Format("20060102T150405Z")
 		if err := durable.RenameFree(c.IssuanceLog, aside); err != nil {
 			return nil, err

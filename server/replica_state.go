@@ -70,7 +70,8 @@ func (s *replicaState) open(ctx context.Context) error {
 			MinLifetime: c.profile.DefaultTTL(),
 		}, s.sealer, s.keys.Store())
 	}
-	if s.parentErr != nil && s.authority.Signing.InUse() == nil { // a server that can sign tries again with each request
+	if s.parentErr != nil &&
+		s.authority.Signing.InUse() == nil { // a server that can sign tries again with each request
 		return s.parentErr
 	}
 	if s.issuance != nil {
@@ -107,12 +108,14 @@ func (s *replicaState) openAuthority(ctx context.Context) (err error) {
 		return err
 	}
 	var listed document.LogState
-	s.issuance, listed, err = openIssuanceLog(c.IssuanceLog, cmp.Or(c.Storage.store.Replica(), "server"), s.log, s.logger)
+	s.issuance, listed, err = openIssuanceLog(c.IssuanceLog, cmp.Or(c.Storage.store.Replica(), "server"), s.log,
+		s.logger)
 	if err != nil {
 		return err
 	}
 	s.logs = retention.New(retention.Env{
-		Config: c.Logs, Audit: s.log, AuditPath: c.AuditLog, Issuance: s.issuance, StateDir: c.State.Dir, Clock: monitor,
+		Config: c.Logs, Audit: s.log, AuditPath: c.AuditLog, Issuance: s.issuance, StateDir: c.State.Dir,
+		Clock:   monitor,
 		Profile: c.profile.Name(), MaxTTL: c.profile.MaxTTL(), Logger: s.logger, Metrics: s.registry,
 	})
 	if err := s.log.Append(audit.Record{
@@ -123,10 +126,13 @@ func (s *replicaState) openAuthority(ctx context.Context) (err error) {
 	s.keys = sources.OpenKeyStores(ctx, c.Sources.keys, c.Sources.previousKeys, opener, s.logger)
 	s.authority, err = authority.Open(ctx, authority.Config{
 		Domain: s.domain, Store: s.store, Sealer: s.sealer, Log: s.log, Logger: s.logger,
-		Replica: c.Storage.store.Replica(), MarkFile: c.Storage.store.MarkFile(), Plugged: c.Sources.plugged(), Keys: s.keys.Store(),
-		KeyType: c.Sources.keys.Type(), IssuerKeyType: c.Sources.keys.IssuerType(), SVIDKeyType: c.Sources.keys.SVIDKeyType(),
-		RootTTL: c.lifetimes.Root, IssuerTTL: c.lifetimes.Issuer, IssuanceLog: listed, Profiles: c.Profiles(),
-		Parented: c.Sources.parent != nil, Idle: true, SavedKeys: c.Storage.SavedKeys(), CrossSign: c.Rotation.CrossSign,
+		Replica: c.Storage.store.Replica(), MarkFile: c.Storage.store.MarkFile(), Plugged: c.Sources.plugged(),
+		Keys:    s.keys.Store(),
+		KeyType: c.Sources.keys.Type(), IssuerKeyType: c.Sources.keys.IssuerType(),
+		SVIDKeyType: c.Sources.keys.SVIDKeyType(),
+		RootTTL:     c.lifetimes.Root, IssuerTTL: c.lifetimes.Issuer, IssuanceLog: listed, Profiles: c.Profiles(),
+		Parented: c.Sources.parent != nil, Idle: true, SavedKeys: c.Storage.SavedKeys(),
+		CrossSign: c.Rotation.CrossSign,
 	})
 	// A key store that does not open stops the server only if the server then cannot sign.
 	if failed := s.keys.Err(); failed != nil && (err != nil || s.authority.Signing.InUse() == nil) {

@@ -135,7 +135,8 @@ func Open(ctx context.Context, settings *Settings, logger *slog.Logger) (_ *Serv
 	s.assembleAdmin()
 	relayed := s.relay.Desc(access.NewRelayed(s.access.guard, s.adminAPI))
 	s.connectReadiness(csr.NewServer(s.issuer, s.state.own, append(more, relayed)...))
-	s.listeners.optional = slices.Concat([]Listener{s.access, s.federation}, s.services.Listeners, []Listener{s.jwt.Discovery})
+	optional := append([]Listener{s.access, s.federation}, s.services.Listeners...)
+	s.listeners.optional = append(optional, s.jwt.Discovery)
 	s.registerMetrics()
 	return s, nil
 }

@@ -19,9 +19,11 @@ func (s *Settings) checkFiles() error {
 		{Field: "auditLog", Path: s.AuditLog}, {Field: "the high-water mark file", Path: s.Storage.store.MarkFile()},
 		{Field: "issuanceLog", Path: s.IssuanceLog}, {Field: "addrFile", Path: s.AddrFile},
 		{Field: "keys.dir", Path: s.Keys.Dir}, {Field: "the record of server names", Path: s.Storage.serverNamesFile()},
-		{Field: "the roots file for agents", Path: s.Storage.RootsFile()}, {Field: "the admin socket", Path: s.Storage.AdminSocket()},
+		{Field: "the roots file for agents", Path: s.Storage.RootsFile()},
+		{Field: "the admin socket", Path: s.Storage.AdminSocket()},
 	}
-	written = append(append(written, s.Needs.Written...), config.File{Field: "the saved issuer key", Path: s.Storage.SavedKeys()})
+	written = append(append(written, s.Needs.Written...),
+		config.File{Field: "the saved issuer key", Path: s.Storage.SavedKeys()})
 	file, err := filepath.Abs(s.file)
 	if err != nil {
 		return err
@@ -73,7 +75,8 @@ func (s *Settings) InvalidFiles() ([]InvalidFile, error) {
 // It reads parent.files itself.
 func invalidFiles(methods map[string]error, others []InvalidFile, parent *sources.ParentConfig) (all []InvalidFile) {
 	for _, name := range slices.Sorted(maps.Keys(methods)) {
-		all = append(all, InvalidFile{"method " + name, "enrolls no machine until its file is corrected", methods[name]})
+		all = append(all,
+			InvalidFile{"method " + name, "enrolls no machine until its file is corrected", methods[name]})
 	}
 	all = append(all, others...)
 	if parent != nil && parent.Files != nil {

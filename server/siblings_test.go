@@ -22,7 +22,9 @@ import (
 // Each sibling is a cluster with two replicas and two pods, whose issuer is plugged in under a shared root.
 
 // entry returns the CA's entry in a list of siblings.
-func (m *simulatedCA) entry() string { return fmt.Sprintf("{name: %s, server: %q}", m.Name, m.Balanced("")) }
+func (m *simulatedCA) entry() string {
+	return fmt.Sprintf("{name: %s, server: %q}", m.Name, m.Balanced(""))
+}
 
 // startSiblings starts two clusters that share one list of siblings, and revokes serial 1 in east.
 func startSiblings(w *world.World, eastIssuer, westIssuer *world.Source) (east, west *simulatedCA) {

@@ -51,7 +51,7 @@ type simulatedCA struct {
 
 	firstRoots []string      // see recoversUnaided
 	phases     *phaseHold    // see preparePhaseHolds
-	parent     *simulatedCA       // see follow
+	parent     *simulatedCA  // see follow
 	issuerTTL  time.Duration // requested from a parent; inherited by clusters created under this CA
 }
 

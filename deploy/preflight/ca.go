@@ -10,8 +10,8 @@ import (
 	"github.com/chancery-project/chancery/kube/names"
 )
 
-// checkCA predicts whether the install would keep an existing CA, restore one from a backup, create one, or fail. It repeats
-// the decision of bootstrap.Prepare, as far as that is possible without the sealing key.
+// checkCA predicts whether the install would keep an existing CA, restore one from a backup, create one, or fail. It
+// repeats the decision of bootstrap.Prepare, as far as that is possible without the sealing key.
 func checkCA(ctx context.Context, t target, out *outcome) error {
 	v := &t.Values
 	for _, s := range v.secrets() {
@@ -83,7 +83,8 @@ func needSecret(ctx context.Context, t target, out *outcome, value, name string)
 	return nil
 }
 
-// checkEarlierCA reports a failure if an object of an earlier CA still exists, although the state namespace holds no CA.
+// checkEarlierCA reports a failure if an object of an earlier CA still exists, although the state namespace holds no
+// CA.
 func checkEarlierCA(ctx context.Context, t target, out *outcome) error {
 	for _, o := range names.Traces(t.Namespace, t.Values.Backup.Namespace) {
 		if o.Namespace == "" { // backup.namespace may be null while backups are off
@@ -104,8 +105,8 @@ func checkEarlierCA(ctx context.Context, t target, out *outcome) error {
 	return nil
 }
 
-// checkTrustDomain warns if the published roots are for another trust domain than the value trustDomain. It cannot report a
-// failure, because only the sealed state knows the names that the CA had before a migration.
+// checkTrustDomain warns if the published roots are for another trust domain than the value trustDomain. It cannot
+// report a failure, because only the sealed state knows the names that the CA had before a migration.
 func checkTrustDomain(ctx context.Context, t target, out *outcome) error {
 	var roots struct{ Data map[string]string }
 	if _, err := t.get(ctx, corePath("configmaps", t.Namespace, "chancery-roots"), &roots); err != nil {
@@ -118,8 +119,9 @@ func checkTrustDomain(ctx context.Context, t target, out *outcome) error {
 		}
 	}
 	if len(domains) > 0 && !slices.Contains(domains, t.Values.TrustDomain) {
-		out.report(Warning, fmt.Sprintf("the existing CA is for %s, so the install fails unless it was migrated from %s",
-			domains[0], t.Values.TrustDomain), "--set trustDomain="+domains[0])
+		out.report(Warning,
+			fmt.Sprintf("the existing CA is for %s, so the install fails unless it was migrated from %s",
+				domains[0], t.Values.TrustDomain), "--set trustDomain="+domains[0])
 	}
 	return nil
 }

@@ -55,7 +55,8 @@ func checkRelease(ctx context.Context, t target, out *outcome) error {
 			out.report(Failed, fmt.Sprintf("namespace %s does not exist", part.Namespace),
 				fmt.Sprintf("--set %s.createNamespace=true", part.key))
 		case namespace != nil && part.CreateNamespace && !t.owns(namespace) && !kept(namespace):
-			out.report(Failed, fmt.Sprintf("namespace %s exists, and Helm would refuse to take it over", part.Namespace),
+			out.report(Failed,
+				fmt.Sprintf("namespace %s exists, and Helm would refuse to take it over", part.Namespace),
 				fmt.Sprintf("--set %s.createNamespace=false", part.key))
 		}
 	}

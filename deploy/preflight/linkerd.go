@@ -11,8 +11,8 @@ import (
 	"github.com/chancery-project/chancery/internal/text"
 )
 
-// checkLinkerdTargets warns about the namespaces that Linkerd's own webhook validates. There it refuses policies that target
-// ServiceAccounts and workloads, which linkerd.config.extendedTargets allows.
+// checkLinkerdTargets warns about the namespaces that Linkerd's own webhook validates. There it refuses policies that
+// target ServiceAccounts and workloads, which linkerd.config.extendedTargets allows.
 func checkLinkerdTargets(ctx context.Context, t target, out *outcome) error {
 	if !t.Values.Linkerd.Enabled || t.Values.Linkerd.Config["extendedTargets"] != true {
 		return out.skip("linkerd.config.extendedTargets is off")
@@ -33,7 +33,8 @@ func checkLinkerdTargets(ctx context.Context, t target, out *outcome) error {
 		}
 		names := collect.Map(all, func(o object) string { return o.Name })
 		if len(names) > 0 {
-			out.report(Warning, "Linkerd's webhook refuses policies for ServiceAccounts and workloads in "+text.List(names, 10),
+			out.report(Warning,
+				"Linkerd's webhook refuses policies for ServiceAccounts and workloads in "+text.List(names, 10),
 				"set policyValidator.namespaceSelector in Linkerd's chart (docs/move-in/linkerd.md#wider-targets-beside-linkerd)")
 		}
 	}

@@ -12,8 +12,9 @@ import (
 	"github.com/chancery-project/chancery/internal/collect"
 )
 
-// checkNetworkPolicy checks that the servers may reach the API server. A NetworkPolicy applies to the API server's own port,
-// not to the port of its Service. The chart can look that port up during `helm install`, but not in `helm template`.
+// checkNetworkPolicy checks that the servers may reach the API server. A NetworkPolicy applies to the API server's own
+// port, not to the port of its Service. The chart can look that port up during `helm install`, but not in `helm
+// template`.
 func checkNetworkPolicy(ctx context.Context, t target, out *outcome) error {
 	policy := t.Values.NetworkPolicy
 	if !policy.Enabled {
@@ -30,7 +31,8 @@ func checkNetworkPolicy(ctx context.Context, t target, out *outcome) error {
 	port := slice.Ports[0].Port
 	if !slices.Contains(policy.EgressPorts, port) {
 		ports := collect.Map(slices.Concat(policy.EgressPorts, []int{port}), strconv.Itoa)
-		out.report(Warning, fmt.Sprintf("with `helm template`, the NetworkPolicy closes the API server's port %d", port),
+		out.report(Warning,
+			fmt.Sprintf("with `helm template`, the NetworkPolicy closes the API server's port %d", port),
 			fmt.Sprintf("--set 'networkPolicy.egressPorts={%s}'", strings.Join(ports, ",")))
 	}
 	return out.pass("the servers may reach the API server's port %d", port)

@@ -157,7 +157,8 @@ func checkPlatform(ctx context.Context, t target, out *outcome) error {
 	return out.pass("the value openshift fits the cluster, and a DaemonSet like the agents' is admitted")
 }
 
-// checkNodes checks that the node selectors of the servers and the agents match a node, and that agent.kubeletDir suits k0s.
+// checkNodes checks that the node selectors of the servers and the agents match a node, and that agent.kubeletDir suits
+// k0s.
 func checkNodes(ctx context.Context, t target, out *outcome) error {
 	nodes, err := list[struct {
 		object
@@ -200,7 +201,8 @@ func checkNodes(ctx context.Context, t target, out *outcome) error {
 			"change agent.nodeSelector, or --set agent.enabled=false")
 	}
 	if k0s && v.Agent.KubeletDir == "/var/lib/kubelet" {
-		out.report(Warning, "k0s has its own kubelet directory by default, so the kubelet would not find the CSI driver",
+		out.report(Warning,
+			"k0s has its own kubelet directory by default, so the kubelet would not find the CSI driver",
 			"--set agent.kubeletDir=/var/lib/k0s/kubelet")
 	}
 	return out.pass("of %s, %s selected for servers and %d for agents%s", text.Count(len(nodes), "node"),

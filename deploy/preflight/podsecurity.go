@@ -28,8 +28,8 @@ func agentPod() fields {
 	}}
 }
 
-// checkPodSecurity checks that Pod Security admits the pods that need the level privileged: the agents, and injected pods
-// unless the node captures their traffic. All other pods meet the level restricted.
+// checkPodSecurity checks that Pod Security admits the pods that need the level privileged: the agents, and injected
+// pods unless the node captures their traffic. All other pods meet the level restricted.
 func checkPodSecurity(ctx context.Context, t target, out *outcome) error {
 	if !t.Values.Agent.Enabled {
 		return out.skip("without agents, every pod meets the level restricted")

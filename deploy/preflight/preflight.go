@@ -95,8 +95,3 @@ func Run(ctx context.Context, cluster *Cluster, install Install) ([]Result, erro
 	wg.Wait()
 	return slices.Concat(results...), ctx.Err()
 }
-
-
-
-
-

@@ -19,8 +19,9 @@ func checkSPIFFEIDs(ctx context.Context, t target, out *outcome) error {
 	}](ctx, t.Cluster, "/apis/spire.spiffe.io/v1alpha1/clusterspiffeids", nil)
 	for _, o := range all {
 		if mayNameAnotherAccount(o.Spec.SPIFFEIDTemplate) {
-			out.report(Warning, "ClusterSPIFFEID "+o.Metadata.Name+" gives no ID to a pod whose service account differs "+
-				"from the one after /sa/", "write {{ .PodSpec.ServiceAccountName }} there, or use another word than sa")
+			out.report(Warning,
+				"ClusterSPIFFEID "+o.Metadata.Name+" gives no ID to a pod whose service account differs "+
+					"from the one after /sa/", "write {{ .PodSpec.ServiceAccountName }} there, or use another word than sa")
 		}
 	}
 	return err

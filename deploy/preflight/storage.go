@@ -120,8 +120,8 @@ func checkVolumeTemplate(ctx context.Context, t target, out *outcome, size resou
 	return err
 }
 
-// checkUnboundClaims counts the servers without a volume. It also reports a failure for each unbound claim of another class.
-// A failed install leaves such a claim behind, and the StatefulSet would reuse it.
+// checkUnboundClaims counts the servers without a volume. It also reports a failure for each unbound claim of another
+// class. A failed install leaves such a claim behind, and the StatefulSet would reuse it.
 func checkUnboundClaims(ctx context.Context, t target, out *outcome, class string) (int, error) {
 	claims, err := list[corev1.PersistentVolumeClaim](ctx, t.Cluster,
 		corePath("persistentvolumeclaims", t.Namespace, ""), nil)
@@ -152,8 +152,8 @@ func classOf(claim *corev1.PersistentVolumeClaim) string {
 	return *claim.Spec.StorageClassName
 }
 
-// checkProvisioner checks that an EBS class has its CSI driver, because EKS has the class gp2 even without that driver. Any
-// other provisioner is assumed to work.
+// checkProvisioner checks that an EBS class has its CSI driver, because EKS has the class gp2 even without that driver.
+// Any other provisioner is assumed to work.
 func checkProvisioner(ctx context.Context, t target, out *outcome, class storageClass) error {
 	const driver = "ebs.csi.aws.com"
 	if class.Provisioner == "kubernetes.io/aws-ebs" || class.Provisioner == driver {

@@ -371,7 +371,8 @@ const maxClockSkew = 5 * time.Minute
 // checkClock reports timestamps in the future. Package health reports certificates that are not yet valid.
 func (e *exam) checkClock(context.Context) {
 	c := e.settings.Config
-	for _, path := range []string{c.State.SQLite, c.State.SQLite + "-wal", e.settings.Storage.Store().MarkFile(), c.AuditLog,
+	for _, path := range []string{c.State.SQLite, c.State.SQLite + "-wal", e.settings.Storage.Store().MarkFile(),
+		c.AuditLog,
 		filepath.Join(c.IssuanceLog, issuelog.CheckpointFile)} {
 		if t := modTime(path); t != nil && t.Sub(e.now) > maxClockSkew {
 			e.found("clock.behind", health.Warning, "clock", "is at %s, and %s was written at %s", text.Time(e.now), path,

@@ -62,8 +62,9 @@ func (l *layer) openPolicies(settings *linkerd.Settings, proxies clusters.Config
 	env := policyserver.Env{
 		Linkerd: settings, Proxies: proxies, PodWatch: clusters.PodWatches(e.Clusters),
 		Clusters:  s.clusters.Besides(clusters.Config{}),
-		Authority: e.Authority, Certificate: e.Certificate, Domain: e.Domain, Aliases: e.Aliases, Federated: e.Federated,
-		ActorOf: access.ActorOf, RecordRead: e.RecordRead,
+		Authority: e.Authority, Certificate: e.Certificate, Domain: e.Domain, Aliases: e.Aliases,
+		Federated: e.Federated,
+		ActorOf:   access.ActorOf, RecordRead: e.RecordRead,
 		KeysFile: s.caches.keys, GoodFile: s.caches.policies, Logger: e.Logger, Metrics: e.Metrics,
 	}
 	if s.mesh != nil {
@@ -108,7 +109,8 @@ func (l *layer) hookPolicies(h *server.Hooks) {
 	h.MigrationBreaks = append(h.MigrationBreaks, p.Migration.Breaks)
 	h.FormerUses = append(h.FormerUses, p.Migration.Former)
 	h.Health = append(h.Health, func(state *health.State) { state.Policies = p.Health.Status() })
-	h.InvalidFiles = append(h.InvalidFiles, func() []server.InvalidFile { return invalidJWKSRoots(p.Health.RootsError()) })
+	h.InvalidFiles = append(h.InvalidFiles,
+		func() []server.InvalidFile { return invalidJWKSRoots(p.Health.RootsError()) })
 	h.PodNotices = p.Coverage.Notifier()
 }
 

@@ -77,7 +77,8 @@ func (s *Settings) addLinkerdNeeds(n *server.Needs) {
 	n.Described["linkerd"] = s.config.Linkerd.Config
 	n.LinkerdNamespace = s.linkerd.Mesh.ControlNamespace
 	if s.linkerd.Listen != "" {
-		n.IssuanceAddresses = append(n.IssuanceAddresses, server.Address{Key: "linkerd.listen", Value: s.linkerd.Listen})
+		n.IssuanceAddresses = append(n.IssuanceAddresses,
+			server.Address{Key: "linkerd.listen", Value: s.linkerd.Listen})
 		n.ServerNames = append(n.ServerNames, s.linkerd.ServerNames...)
 		n.Profiles = append(n.Profiles, s.linkerd.Profile)
 	}

@@ -132,7 +132,8 @@ func (c *Checker) OfferedRootGauge() prometheus.Collector {
 		Help: "1 while the parent CA signs under a root that an admin must accept before the issuer expires, else 0.",
 	}, func() float64 {
 		offers := func(p health.Finding) bool { return p.ID == "root.offered" }
-		return process.Truth(len(c.Authority.Sources.ExternalRoots()) > 0 && slices.ContainsFunc(c.parentProblems(), offers))
+		return process.Truth(len(c.Authority.Sources.ExternalRoots()) > 0 &&
+			slices.ContainsFunc(c.parentProblems(), offers))
 	})
 }
 

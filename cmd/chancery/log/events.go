@@ -93,7 +93,9 @@ type events struct {
 
 // readEvents asks every replica for its matching records. Without a running server, it reads the audit log that the
 // config names.
-func readEvents(ctx context.Context, selected *adminflags.Flags, q *adminv1.ListAuditRecordsRequest, extensions []server.Extension) (*events, error) {
+func readEvents(
+	ctx context.Context, selected *adminflags.Flags, q *adminv1.ListAuditRecordsRequest, extensions []server.Extension,
+) (*events, error) {
 	found := new(events)
 	preferServer(ctx, selected, extensions)
 	if selected.Socket != "" {

@@ -111,14 +111,14 @@ func (a *applyFlags) refuse(cmd *cobra.Command, unsupported bool, cause error) e
 
 // applied is the JSON output of `registration apply`.
 type applied struct {
-	DryRun      bool      `json:"dryRun"`
-	Created     []registrationJSON    `json:"created"`
-	Updated     []updated `json:"updated"`
-	Deleted     []registrationJSON    `json:"deleted"`
-	Unchanged   uint32    `json:"unchanged"`
-	Unlisted    uint32    `json:"unlisted"`
-	Notes       []string  `json:"notes,omitempty"`
-	Unsupported []string  `json:"unsupported,omitempty"`
+	DryRun      bool               `json:"dryRun"`
+	Created     []registrationJSON `json:"created"`
+	Updated     []updated          `json:"updated"`
+	Deleted     []registrationJSON `json:"deleted"`
+	Unchanged   uint32             `json:"unchanged"`
+	Unlisted    uint32             `json:"unlisted"`
+	Notes       []string           `json:"notes,omitempty"`
+	Unsupported []string           `json:"unsupported,omitempty"`
 }
 
 type updated struct {
@@ -128,7 +128,8 @@ type updated struct {
 
 func (a *applyFlags) print(cmd *cobra.Command, resp *adminv1.ApplyRegistrationsResponse, f *regfile.File) error {
 	result := applied{
-		a.dryRun, []registrationJSON{}, []updated{}, []registrationJSON{}, resp.GetUnchanged(), resp.GetUnlisted(), f.Notes, f.Unsupported,
+		a.dryRun, []registrationJSON{}, []updated{}, []registrationJSON{}, resp.GetUnchanged(), resp.GetUnlisted(),
+		f.Notes, f.Unsupported,
 	}
 	var out bytes.Buffer
 	warned := map[string]bool{}

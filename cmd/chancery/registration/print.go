@@ -92,9 +92,13 @@ func unmatched(v registrationJSON) []string {
 	return []string{"no enrolled machine matches " + v.target() + " yet"}
 }
 
-func (v registrationJSON) target() string { return regfile.Target{Machine: v.Machine, Group: v.Group}.String() }
+func (v registrationJSON) target() string {
+	return regfile.Target{Machine: v.Machine, Group: v.Group}.String()
+}
 
-func (v registrationJSON) selectors() string { return process.Printable(strings.Join(v.Selectors, " ")) }
+func (v registrationJSON) selectors() string {
+	return process.Printable(strings.Join(v.Selectors, " "))
+}
 
 func (v registrationJSON) String() string {
 	text := fmt.Sprintf("%s for %s on %s", v.SPIFFEID, v.selectors(), v.target())

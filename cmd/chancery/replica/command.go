@@ -92,7 +92,8 @@ func list(ctx context.Context, s server.Target) (resp *chanceryv1.ListReplicasRe
 			if err := log.Announce(ctx, read); err != nil {
 				return err
 			}
-			b := statusrecord.Open(statusrecord.Config{Store: st.Store, Sealer: st.Sealer, Domain: s.Settings.Storage.Domain(),
+			b := statusrecord.Open(statusrecord.Config{Store: st.Store, Sealer: st.Sealer,
+				Domain:  s.Settings.Storage.Domain(),
 				Replica: "nobody", Logger: slog.New(slog.DiscardHandler)})
 			if err := b.Read(ctx); err != nil {
 				return err

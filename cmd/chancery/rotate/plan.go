@@ -37,8 +37,11 @@ func planLines(q *chanceryv1.StartRotationRequest, p *planJSON, a *assuranceJSON
 		hint = ""
 	}
 	lists := func() lines {
-		return slices.Concat(longestLines(waits, shownWaits, p.now), filesAtRiskLines(p.FilesAtRisk, maxNames),
-			p.Consumers.lines(maxNames))
+		l := slices.Concat(longestLines(waits, shownWaits, p.now), filesAtRiskLines(p.FilesAtRisk, maxNames))
+		if p.Consumers != nil {
+			l = append(l, p.Consumers.lines(maxNames)...)
+		}
+		return l
 	}
 	// To fit briefLines, first name fewer files and consumers, then drop the last resorts, and then show fewer waits.
 	tooLong := func() bool { return !full && len(l)+len(lists())+len(p.Notes) >= briefLines }

@@ -126,7 +126,7 @@ func printStatus(out io.Writer, format string, s statusJSON) error {
 		return process.WriteJSON(out, s)
 	}
 	l := table(&s)
-	if lastRootRotation(&s) < 0 {
+	if lastRootRotation(&s) < 0 && s.Consumers != nil {
 		l = append(l, s.Consumers.lines(maxDelivered)...)
 	}
 	return slices.Concat(l, pastLines(&s), crossLines(&s), clusterLines(&s), noteLines(&s)).print(out)
@@ -145,7 +145,7 @@ func pastLines(s *statusJSON) (l lines) {
 			l.add("    Until %s, `chancery rotate rollback%s` returns to root %s.",
 				text.Time(u.Until), selector, u.Root)
 		}
-		if i == lastRootRotation(s) {
+		if i == lastRootRotation(s) && s.Consumers != nil {
 			l = append(l, s.Consumers.unverified(&s.Past[i])...)
 		}
 	}

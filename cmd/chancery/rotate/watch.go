@@ -144,7 +144,9 @@ func (w *watcher) showOutcome(s *statusJSON, x *rotationJSON) error {
 		l.add("%s", pastLine(x))
 		l = append(l, skipped(x)...)
 		l = append(l, nextSteps(s, x)...)
-		l = append(l, s.Consumers.unverified(x)...)
+		if s.Consumers != nil {
+			l = append(l, s.Consumers.unverified(x)...)
+		}
 	}
 	if w.screen != nil {
 		if err := w.screen.draw(nil); err != nil { // erase the table, so that the outcome is printed in full

@@ -345,7 +345,8 @@ func (r *restoring) write(ctx context.Context, next *document.Document) error {
 	// The server does not start without a high-water mark for this document.
 	sum := sha256.Sum256(data)
 	mark := replica.Mark{Version: next.Version, Hash: hex.EncodeToString(sum[:])}
-	if err := replica.WriteHighWaterMark(r.settings.Storage.Store().MarkFile(), r.settings.Storage.Domain(), r.sealer, mark); err != nil {
+	if err := replica.WriteHighWaterMark(r.settings.Storage.Store().MarkFile(), r.settings.Storage.Domain(), r.sealer,
+		mark); err != nil {
 		return fmt.Errorf("the state was restored as version %d, but writing the high-water mark failed: %w",
 			next.Version, err)
 	}

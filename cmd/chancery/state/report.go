@@ -154,7 +154,8 @@ func (r *restoring) printReport(out io.Writer, report *importReport) {
 	if r.current == nil {
 		say("%s has no document; it gets version %d.", r.settings.Storage.Store(), report.Version)
 	} else {
-		say("%s has version %d, which is replaced by version %d.", r.settings.Storage.Store(), r.version, report.Version)
+		say("%s has version %d, which is replaced by version %d.", r.settings.Storage.Store(), r.version,
+			report.Version)
 	}
 	for _, dir := range report.Creates {
 		say("  new directory: %s", dir)

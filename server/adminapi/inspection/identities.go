@@ -207,7 +207,8 @@ func (s *Service) ListLagging(
 			},
 		}
 	case q.GetVerifiers():
-		all, omitted = ledger.Programs.Unfit(phases.Added(s.config.Authority.Document().Of(s.config.Domain)), time.Now(), int(limit))
+		all, omitted = ledger.Programs.Unfit(phases.Added(s.config.Authority.Document().Of(s.config.Domain)),
+			time.Now(), int(limit))
 	default:
 		all, omitted = ledger.Lagging.Laggards(time.Now(), int(limit))
 	}

@@ -73,7 +73,8 @@ func (m *Minter) MintSVID(ctx context.Context, q *adminv1.MintSVIDRequest) (*adm
 		return nil, err
 	}
 	if len(q.GetAudiences()) > 0 {
-		if _, _, err := c.Authority.Signing.IssuerFor(r.ID); err != nil { // a replica that may not sign certificates signs no tokens
+		// A replica that may not sign certificates signs no tokens.
+		if _, _, err := c.Authority.Signing.IssuerFor(r.ID); err != nil {
 			return nil, issuanceError(err)
 		}
 		token, err := m.Issuance.MintJWT(ctx, m.JWTKeys, r.ID, q.GetAudiences(), ttl)

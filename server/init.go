@@ -89,14 +89,13 @@ func InitWithRoots(ctx context.Context, s *Settings, roots []*x509.Certificate, 
 	if keyStore != nil {
 		defer keyStore.Close()
 	}
-	config := authority.Config{
-		Domain: s.Storage.domain, Store: st, Sealer: sealer, Log: log, Logger: slog.New(slog.DiscardHandler),
-		Replica: s.Storage.store.Replica(), MarkFile: s.Storage.store.MarkFile(),
-		Plugged: pluggedIn(s.Issuer), IssuanceLog: listed, Keys: keyStore, KeyType: s.Sources.keys.Type(),
-		RootTTL:   s.lifetimes.Root,
-		IssuerTTL: s.lifetimes.Issuer, Roots: roots, IssuerKeyType: s.Sources.keys.IssuerType(),
-		SVIDKeyType: s.Sources.keys.SVIDKeyType(), Profiles: s.Profiles(), DerivedNames: true, CrossSign: new(true),
-	}
+	config := s.authorityConfig(st, sealer, log, slog.New(slog.DiscardHandler))
+	config.Keys = keyStore
+	config.SVIDKeyType = s.Sources.keys.SVIDKeyType()
+	config.IssuanceLog = listed
+	config.Roots = roots
+	config.DerivedNames = true
+	config.CrossSign = new(true)
 	var doc *document.Document
 	err = access.Perform(ctx, "InitAuthority", s.Storage.domain.String(), "", func(ctx context.Context) (err error) {
 		doc, err = authority.Init(ctx, config, process.OwnUser())

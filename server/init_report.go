@@ -28,7 +28,7 @@ type initReport struct {
 	roots    []*x509.Certificate // those of the command line
 }
 
-// print also says where the first issuer comes from.
+// print says where the CA is stored, what is weak about it, and where the first issuer comes from.
 func (r initReport) print() {
 	s := r.settings
 	fmt.Fprintf(r.out, "Created the authorities of trust domain %s in %s.\n", s.Storage.domain, s.Storage.store)

@@ -16,7 +16,7 @@ import (
 )
 
 // RequestIssuer creates a CSR for the next issuer, through the running server or directly in the state. The root may
-// name one root of a rotation; see authority.Manager.Request.
+// name one root of a rotation; see authority.Requests.ForAdmin.
 func RequestIssuer(ctx context.Context, t Target, root string, fresh bool) (der []byte, err error) {
 	err = t.eitherWay(ctx, sources.KeyTimeout, func() error {
 		return withAuthority(ctx, t.Settings, "RequestIssuer", func(ctx context.Context, c authority.Config) error {
@@ -89,12 +89,8 @@ func withAuthority(
 	if keyStore != nil {
 		defer keyStore.Close()
 	}
-	c := authority.Config{
-		Domain: s.Storage.domain, Store: st, Sealer: sealer, Log: log, Logger: logger,
-		Replica:  s.Storage.store.Replica(),
-		MarkFile: s.Storage.store.MarkFile(), Plugged: pluggedIn(s.Issuer), IssuanceLog: listed,
-		Profiles: s.Profiles(), Keys: keyStore, KeyType: s.Sources.keys.Type(), RootTTL: s.lifetimes.Root,
-		IssuerTTL: s.lifetimes.Issuer, IssuerKeyType: s.Sources.keys.IssuerType(),
-	}
+	c := s.authorityConfig(st, sealer, log, logger)
+	c.Keys = keyStore
+	c.IssuanceLog = listed
 	return access.Perform(ctx, action, "", "", func(ctx context.Context) error { return f(ctx, c) })
 }

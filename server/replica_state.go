@@ -70,8 +70,8 @@ func (s *replicaState) open(ctx context.Context) error {
 			MinLifetime: c.profile.DefaultTTL(),
 		}, s.sealer, s.keys.Store())
 	}
-	if s.parentErr != nil &&
-		s.authority.Signing.InUse() == nil { // a server that can sign tries again with each request
+	// A server that can sign tries again with each request.
+	if s.parentErr != nil && s.authority.Signing.InUse() == nil {
 		return s.parentErr
 	}
 	if s.issuance != nil {
@@ -115,8 +115,7 @@ func (s *replicaState) openAuthority(ctx context.Context) (err error) {
 	}
 	s.logs = retention.New(retention.Env{
 		Config: c.Logs, Audit: s.log, AuditPath: c.AuditLog, Issuance: s.issuance, StateDir: c.State.Dir,
-		Clock:   monitor,
-		Profile: c.profile.Name(), MaxTTL: c.profile.MaxTTL(), Logger: s.logger, Metrics: s.registry,
+		Clock: monitor, Profile: c.profile.Name(), MaxTTL: c.profile.MaxTTL(), Logger: s.logger, Metrics: s.registry,
 	})
 	if err := s.log.Append(audit.Record{
 		Event: audit.Started, Detail: "server of trust domain " + c.TrustDomain,
@@ -124,16 +123,16 @@ func (s *replicaState) openAuthority(ctx context.Context) (err error) {
 		return c.Storage.explainAuditLog(err)
 	}
 	s.keys = sources.OpenKeyStores(ctx, c.Sources.keys, c.Sources.previousKeys, opener, s.logger)
-	s.authority, err = authority.Open(ctx, authority.Config{
-		Domain: s.domain, Store: s.store, Sealer: s.sealer, Log: s.log, Logger: s.logger,
-		Replica: c.Storage.store.Replica(), MarkFile: c.Storage.store.MarkFile(), Plugged: c.Sources.plugged(),
-		Keys:    s.keys.Store(),
-		KeyType: c.Sources.keys.Type(), IssuerKeyType: c.Sources.keys.IssuerType(),
-		SVIDKeyType: c.Sources.keys.SVIDKeyType(),
-		RootTTL:     c.lifetimes.Root, IssuerTTL: c.lifetimes.Issuer, IssuanceLog: listed, Profiles: c.Profiles(),
-		Parented: c.Sources.parent != nil, Idle: true, SavedKeys: c.Storage.SavedKeys(),
-		CrossSign: c.Rotation.CrossSign,
-	})
+	config := c.authorityConfig(s.store, s.sealer, s.log, s.logger)
+	config.Plugged = c.Sources.plugged() // with the previous files
+	config.Keys = s.keys.Store()
+	config.SVIDKeyType = c.Sources.keys.SVIDKeyType()
+	config.IssuanceLog = listed
+	config.Parented = c.Sources.HasParent()
+	config.Idle = true
+	config.SavedKeys = c.Storage.SavedKeys()
+	config.CrossSign = c.Rotation.CrossSign
+	s.authority, err = authority.Open(ctx, config)
 	// A key store that does not open stops the server only if the server then cannot sign.
 	if failed := s.keys.Err(); failed != nil && (err != nil || s.authority.Signing.InUse() == nil) {
 		return c.configError(failed)

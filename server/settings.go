@@ -134,3 +134,15 @@ func (s *Settings) tokenTTL() time.Duration {
 	}
 	return s.jwt.TokenTTL()
 }
+
+// authorityConfig returns what a server and the commands that change a stopped one's state have in common.
+func (s *Settings) authorityConfig(
+	st store.Store, sealer *keys.Sealer, log *audit.Log, logger *slog.Logger,
+) authority.Config {
+	return authority.Config{
+		Domain: s.Storage.domain, Store: st, Sealer: sealer, Log: log, Logger: logger,
+		Replica: s.Storage.store.Replica(), MarkFile: s.Storage.store.MarkFile(), Plugged: pluggedIn(s.Issuer),
+		KeyType: s.Sources.keys.Type(), IssuerKeyType: s.Sources.keys.IssuerType(),
+		RootTTL: s.lifetimes.Root, IssuerTTL: s.lifetimes.Issuer, Profiles: s.Profiles(),
+	}
+}

@@ -90,7 +90,8 @@ func (x *Exchange) verifyChain(other endorsement.Peer) error {
 		return err
 	}
 	leaf := other.Chain[0]
-	for _, c := range x.env.Authority.Document().Of(x.env.Domain).Hierarchy().CRLs() { // verified before they were stored
+	// The CRLs were verified before they were stored.
+	for _, c := range x.env.Authority.Document().Of(x.env.Domain).Hierarchy().CRLs() {
 		if lists(c.CRL, leaf) {
 			return fmt.Errorf("the server's certificate %x is revoked", leaf.SerialNumber)
 		}

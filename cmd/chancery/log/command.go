@@ -24,7 +24,8 @@ func Command(extensions []server.Extension) *cobra.Command {
 		Long: "Reads issuance logs (the issuanceLog directory in a server's config), even while the server is " +
 			"running.\nThe commands ask every replica, and name those that do not answer.\n" +
 			"docs/operate/log.md describes the format.",
-	}, verifyCommand(extensions), proveCommand(extensions), checkProofCommand(), searchCommand(extensions), auditCommand(extensions), eventsCommand(extensions))
+	}, verifyCommand(extensions), proveCommand(extensions), checkProofCommand(),
+		searchCommand(extensions), auditCommand(extensions), eventsCommand(extensions))
 }
 
 // readKey reads a public key file. An empty path returns an empty key.

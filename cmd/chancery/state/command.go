@@ -36,7 +36,8 @@ import (
 // Command returns `chancery state`.
 func Command(extensions []server.Extension) *cobra.Command {
 	return cli.NewGroup(&cobra.Command{Use: "state", Short: "Export, restore and upgrade the state of a server"},
-		exportCommand(extensions), importCommand(extensions), moveCommand(extensions), recoverCommand(extensions), resealCommand(), upgradeCommand())
+		exportCommand(extensions), importCommand(extensions), moveCommand(extensions),
+		recoverCommand(extensions), resealCommand(), upgradeCommand())
 }
 
 func exportCommand(extensions []server.Extension) *cobra.Command {

@@ -197,7 +197,8 @@ func (s *Service) describeIdentity(w *subject, resp *adminv1.InspectWorkloadResp
 		return
 	}
 	id := w.id
-	if pair, err := s.config.Authority.Signing.Issuers(); err == nil { // otherwise the replica is not ready, and says so
+	// Without issuers the replica is not ready, and says so.
+	if pair, err := s.config.Authority.Signing.Issuers(); err == nil {
 		if _, id, err = pair.For(id); err != nil {
 			resp.IdentityError = err.Error()
 		}

@@ -24,7 +24,7 @@ func (s *Server) openAgentHealth(d *distribute.Distributor,
 			pods[name] = index
 		}
 		if cluster, ok := c.Cluster.(*podauth.Cluster); ok && s.settings.Mesh != nil && s.settings.Mesh.Injection != nil {
-			cluster.WatchInjection()
+			cluster.Inspector.WatchInjection()
 		}
 	}
 	s.workloads = agenthealth.NewWorkloads(agenthealth.WorkloadsConfig{
@@ -41,7 +41,7 @@ func (s *Server) openAgentHealth(d *distribute.Distributor,
 
 // programProblems returns the findings about the programs that agents serve.
 func (s *Server) programProblems() []health.Finding {
-	return s.distributor.ProgramProblems(s.rotation.Planner.Readers.RootsOverdue())
+	return s.distributor.Monitor.ProgramProblems(s.rotation.Planner.Readers.RootsOverdue())
 }
 
 // unsupportedAgents reports the agents that keep serving without updates, because Sync refuses them.

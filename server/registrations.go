@@ -8,13 +8,13 @@ import (
 )
 
 // openRegistrations creates the registry of workload registrations, and exports its limit.
-func (s *core) openRegistrations(
-	names registrations.Names, teams registrations.Teams, d *distribute.Distributor,
+func openRegistrations(
+	s *replicaState, names registrations.Names, teams registrations.Teams, d *distribute.Distributor,
 ) *registrations.Registry {
 	r := registrations.New(registrations.Config{
 		Rows: s.rows, Domain: s.authority.Domain(), Profile: s.settings.profile, Log: s.log,
 		ActorOf: access.ActorOf, RecordRead: s.reads.Record,
-		Teams: teams, Names: names, Authority: s.authority, JWTTTL: s.settings.jwt.TokenTTL(), Revocations: d,
+		Teams: teams, Names: names, Authority: s.authority.Signing, JWTTTL: s.settings.tokenTTL(), Revocations: d,
 	})
 	limits.DeclareCapacity(s.registry, "registrations_per_target", r.Usage)
 	return r

@@ -12,6 +12,7 @@ import (
 
 	"github.com/chancery-project/chancery/admin/cli"
 	adminstatus "github.com/chancery-project/chancery/admin/status"
+	"github.com/chancery-project/chancery/agent"
 	"github.com/chancery-project/chancery/cmd/chancery/status"
 	"github.com/chancery-project/chancery/diagnose/doctor"
 	"github.com/chancery-project/chancery/internal/process"
@@ -20,7 +21,7 @@ import (
 )
 
 // Command returns `chancery doctor`.
-func Command() *cobra.Command {
+func Command(servers []server.Extension, agents []agent.Extension) *cobra.Command {
 	var selected adminflags.Flags
 	var format string
 	var offline, verbose bool
@@ -38,7 +39,7 @@ func Command() *cobra.Command {
 			var err error
 			switch {
 			case selected.Socket == "":
-				r, err = doctor.Examine(cmd.Context(), selected.Config, offline)
+				r, err = doctor.Examine(cmd.Context(), selected.Config, offline, servers, agents)
 			case selected.Config != "":
 				err = errors.New("doctor: -c and --admin are mutually exclusive: a server checks only its own config")
 			case offline:

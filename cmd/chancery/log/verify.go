@@ -33,8 +33,8 @@ type verification struct {
 	out          io.Writer
 }
 
-func verifyCommand() *cobra.Command {
-	var v verification
+func verifyCommand(extensions []server.Extension) *cobra.Command {
+	v := verification{where: sources{extensions: extensions}}
 	var key string
 	cmd := &cobra.Command{
 		Use: "verify DIR|-c FILE|--admin ADDRESS", Short: "Verify the integrity of a log", Args: cli.MaybeOneArg,
@@ -88,7 +88,7 @@ func (v *verification) run(ctx context.Context) error {
 	case config == "":
 		return errors.New("no log specified: give its directory, -c FILE or --admin ADDRESS")
 	}
-	settings, err := server.Load(config)
+	settings, err := server.Load(config, v.where.extensions)
 	if err != nil {
 		return err
 	} else if settings.IssuanceLog == "" {

@@ -52,7 +52,7 @@ func configure(t *testing.T, config string) *testServer {
 	file := filepath.Join(dir, "server.yaml")
 	check(t, os.WriteFile(file, []byte("trustDomain: example.org\nlisten: 127.0.0.1:0\nmetrics: 127.0.0.1:0\n"+
 		"auditLog: audit.jsonl\n"+config), 0o600))
-	settings, err := server.Load(file)
+	settings, err := server.Load(file, nil)
 	check(t, err)
 	return &testServer{t: t, settings: settings}
 }
@@ -98,7 +98,7 @@ func execute(ctx context.Context, line string) (string, error) {
 
 // try runs an admin command.
 func (s *testServer) try(line string) (string, error) {
-	return execute(s.t.Context(), line+" --admin "+s.settings.AdminSocket())
+	return execute(s.t.Context(), line+" --admin "+s.settings.Storage.AdminSocket())
 }
 
 // run runs an admin command that must succeed.
@@ -111,7 +111,7 @@ func (s *testServer) run(line string) string {
 
 func (s *testServer) admin(f func(context.Context, chanceryv1.AdminClient) error) {
 	s.t.Helper()
-	check(s.t, adminclient.With(s.t.Context(), s.settings.AdminSocket(), time.Minute, f))
+	check(s.t, adminclient.With(s.t.Context(), s.settings.Storage.AdminSocket(), time.Minute, f))
 }
 
 func (s *testServer) machines() (all []enrolled) {

@@ -29,12 +29,12 @@ import (
 )
 
 // Command returns `chancery replica`.
-func Command() *cobra.Command {
+func Command(extensions []server.Extension) *cobra.Command {
 	return cli.NewGroup(&cobra.Command{Use: "replica", Short: "List the servers that share a store, or remove one"},
-		listCommand(), forgetCommand())
+		listCommand(extensions), forgetCommand(extensions))
 }
 
-func listCommand() *cobra.Command {
+func listCommand(extensions []server.Extension) *cobra.Command {
 	var o adminflags.Options
 	return o.AddTo(&cobra.Command{
 		Use: "list -c FILE|--admin ADDRESS", Short: "List the servers that share the store", Args: cli.NoArgs,
@@ -42,7 +42,7 @@ func listCommand() *cobra.Command {
 			"it uses,\nits release, and whether it is the leader or was declared dead.\n" +
 			"With -c, it reads the store if no server is running.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			s, err := server.LoadTarget(o.Server.Config, o.Server.Socket)
+			s, err := server.LoadTarget(o.Server.Config, o.Server.Socket, extensions)
 			if err != nil {
 				return err
 			}
@@ -52,7 +52,7 @@ func listCommand() *cobra.Command {
 			}
 			address := s.Address
 			if address == "" {
-				address = s.Settings.AdminSocket()
+				address = s.Settings.Storage.AdminSocket()
 			}
 			releases := adminstatus.ReplicaReleases(cmd.Context(), address)
 			return print(cmd.OutOrStdout(), o.Format, resp, releases, time.Now())
@@ -60,7 +60,7 @@ func listCommand() *cobra.Command {
 	})
 }
 
-func forgetCommand() *cobra.Command {
+func forgetCommand(extensions []server.Extension) *cobra.Command {
 	var o adminflags.Options
 	return o.AddTo(&cobra.Command{
 		Use:   "forget -c FILE|--admin ADDRESS NAME",
@@ -70,7 +70,7 @@ func forgetCommand() *cobra.Command {
 			"identify them\nfor revocation. A replica that restarts with its log rejoins; one that lost its log or " +
 			"its state.mark\nregisters again. With -c, it changes the store directly if no server is running.",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			s, err := server.LoadTarget(o.Server.Config, o.Server.Socket)
+			s, err := server.LoadTarget(o.Server.Config, o.Server.Socket, extensions)
 			if err != nil {
 				return err
 			}
@@ -85,14 +85,14 @@ const quietFor = 90 * time.Second
 // list queries the local server, or reads the store if none is running.
 func list(ctx context.Context, s server.Target) (resp *chanceryv1.ListReplicasResponse, err error) {
 	err = s.EitherWay(ctx, func() error {
-		return s.Settings.Direct(ctx, func(st *server.Stored, log *audit.Log) error {
+		return s.Settings.Storage.Direct(ctx, func(st *server.Stored, log *audit.Log) error {
 			read := audit.Record{
 				Actor: process.OwnUser(), Action: "ListReplicas", Outcome: audit.OutcomeRead, Detail: "replica list",
 			}
 			if err := log.Announce(ctx, read); err != nil {
 				return err
 			}
-			b := statusrecord.Open(statusrecord.Config{Store: st.Store, Sealer: st.Sealer, Domain: s.Settings.Domain(),
+			b := statusrecord.Open(statusrecord.Config{Store: st.Store, Sealer: st.Sealer, Domain: s.Settings.Storage.Domain(),
 				Replica: "nobody", Logger: slog.New(slog.DiscardHandler)})
 			if err := b.Read(ctx); err != nil {
 				return err
@@ -111,7 +111,7 @@ func list(ctx context.Context, s server.Target) (resp *chanceryv1.ListReplicasRe
 // forget declares a replica dead, through the server or directly in the store, and warns if it was seen recently.
 func forget(ctx context.Context, s server.Target, name, format string, out io.Writer) error {
 	err := s.EitherWay(ctx, func() error {
-		return s.Settings.Direct(ctx, func(st *server.Stored, log *audit.Log) error {
+		return s.Settings.Storage.Direct(ctx, func(st *server.Stored, log *audit.Log) error {
 			return access.Perform(ctx, "ForgetReplica", name, "", func(ctx context.Context) error {
 				return replica.Forget(ctx, st.Store, st.Sealer, log, process.OwnUser(), name)
 			})

@@ -43,9 +43,6 @@ func NewServer(admin chanceryv1.AdminServer, options ...grpc.ServerOption) *limi
 // register registers the Admin service, and each further service that admin offers through an optional interface.
 func register(g grpc.ServiceRegistrar, admin chanceryv1.AdminServer) {
 	chanceryv1.RegisterAdminServer(g, admin)
-	if mesh, ok := admin.(interface{ MeshServer() chanceryv1.MeshServer }); ok {
-		chanceryv1.RegisterMeshServer(g, mesh.MeshServer())
-	}
 	if sealing, ok := admin.(chanceryv1.SealingServer); ok {
 		chanceryv1.RegisterSealingServer(g, sealing)
 	}

@@ -19,7 +19,7 @@ import (
 // checkRegistry reports the errors and warnings of the registry's objects, the mistakes in volumes, and everything that
 // is not enforced.
 func (r *report) checkRegistry(in *Input) {
-	if in.registry.config.EnforcesRegistryOnly() { // the config may be read after the files
+	if c := in.registry.config; c == nil || c.EnforcesRegistryOnly() { // the config may be read after the files
 		in.remarks.unenforced = slices.DeleteFunc(in.remarks.unenforced, func(x Wrong) bool {
 			return strings.HasSuffix(x.Message, meshconfig.RegistryOnlyOff)
 		})

@@ -13,8 +13,8 @@ import (
 // TestD22BothDomainsOfAMigrationAreRevoked checks that during a migration each issuer has a CRL, and that revoking an
 // identity in one trust domain revokes its certificates in both. Peers reject only those, also after the migration.
 func TestD22BothDomainsOfAMigrationAreRevoked(t *testing.T) {
-	w := start(t, t.TempDir(), true)
-	if !w.authority.TakeLease(t.Context()) {
+	w := start(t, true)
+	if !w.authority.Election.TakeLease(t.Context()) {
 		t.Fatal("it does not drive")
 	}
 	to := must(trust.ParseDomain("new.example"))

@@ -63,7 +63,7 @@ func (a *above) SignIssuer(ctx context.Context, r *chanceryv1.SignIssuerRequest)
 
 // serve listens on addr, or on a new address if addr is empty.
 func (a *above) serve(addr string) *grpc.Server {
-	w := a.peer.World
+	w := a.peer.Child
 	key := newKey()
 	leaf := parenttest.Template("", time.Hour)
 	leaf.IsCA = false
@@ -95,9 +95,9 @@ func TestParentContract(t *testing.T) {
 		g := a.serve(addr)
 		p.Switch(func() { g.Stop() }, func() { g = a.serve(addr) })
 		roots := filepath.Join(t.TempDir(), "roots.pem")
-		(&issuanceServer{t: t}).write(roots, trust.EncodeCertificates(p.World.Root.Cert))
+		(&issuanceServer{t: t}).write(roots, trust.EncodeCertificates(p.Child.Root.Cert))
 		return client.NewParent(client.Config{
-			Servers: []string{addr}, Domain: p.World.Domain, Roots: client.RootsFile(roots), Cluster: "east", TTL: parenttest.Lifetime,
+			Servers: []string{addr}, Domain: p.Child.Domain, Roots: client.RootsFile(roots), Cluster: "east", TTL: parenttest.Lifetime,
 			Token: func(context.Context) (string, error) { return bearer, nil },
 		})
 	}})

@@ -12,6 +12,7 @@ import (
 	"github.com/chancery-project/chancery/admin/cli"
 	"github.com/chancery-project/chancery/agent"
 	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/cmd/chancery/extensions"
 	"github.com/chancery-project/chancery/diagnose/doctor"
 	"github.com/chancery-project/chancery/internal/config"
 	"github.com/chancery-project/chancery/internal/process"
@@ -45,9 +46,9 @@ func configCheckCommand() *cobra.Command {
 				return err
 			}
 			if kind == "agent" || (kind == "" && doctor.IsAgentConfig(data)) {
-				return printCheck(cmd.OutOrStdout(), format, file, "agent", agent.Check(data, file, false))
+				return printCheck(cmd.OutOrStdout(), format, file, "agent", agent.Check(data, file, false, extensions.Agent()))
 			}
-			return printCheck(cmd.OutOrStdout(), format, file, "server", server.Check(cmd.Context(), data, file))
+			return printCheck(cmd.OutOrStdout(), format, file, "server", server.Check(cmd.Context(), data, file, extensions.Server()))
 		},
 	}
 	cmd.Flags().StringVarP(&file, "config", "c", "", "config file of a server or an agent (YAML)")

@@ -7,6 +7,7 @@ import (
 
 	"github.com/chancery-project/chancery/agent"
 	"github.com/chancery-project/chancery/ca/ceremony"
+	"github.com/chancery-project/chancery/cmd/chancery/extensions"
 	"github.com/chancery-project/chancery/internal/config"
 	"github.com/chancery-project/chancery/server"
 )
@@ -16,13 +17,47 @@ var configTypes = []reflect.Type{
 	reflect.TypeFor[server.Config](), reflect.TypeFor[agent.Config](), reflect.TypeFor[ceremony.Config](),
 }
 
+// newConfig returns an empty config of a type, with the keys of its extensions.
+func newConfig(config reflect.Type) any {
+	switch config {
+	case reflect.TypeFor[server.Config]():
+		return server.NewConfig(extensions.Server())
+	case reflect.TypeFor[agent.Config]():
+		return agent.NewConfig(extensions.Agent())
+	}
+	return reflect.New(config).Interface()
+}
+
+// declaredField is a field of a config, and the struct that declares it.
+type declaredField struct {
+	reflect.StructField
+	in reflect.Type
+}
+
+// declaredFields returns the fields of a config struct. Those of its extensions replace the field that lists them.
+func declaredFields(config reflect.Type) (all []declaredField) {
+	for f := range config.Fields() {
+		if f.Tag.Get("config") != "parts" {
+			all = append(all, declaredField{f, config})
+			continue
+		}
+		for _, part := range reflect.ValueOf(newConfig(config)).Elem().FieldByIndex(f.Index).Seq2() {
+			all = append(all, declaredFields(part.Elem().Type().Elem())...)
+		}
+	}
+	return all
+}
+
 // walkConfig calls visit with the path and type of every key below a struct. Lists add "[]" to their children's paths.
 func walkConfig(config reflect.Type, prefix string, visit func(path string, typ reflect.Type)) {
-	for _, f := range reflect.VisibleFields(config) {
+	for _, f := range declaredFields(config) {
+		if f.Anonymous {
+			walkConfig(f.Type, prefix, visit)
+		}
 		if f.Anonymous || !f.IsExported() {
 			continue
 		}
-		path := prefix + jsonName(f)
+		path := prefix + jsonName(f.StructField)
 		typ := f.Type
 		visit(path, typ)
 		if typ.Kind() == reflect.Pointer {
@@ -59,7 +94,7 @@ func TestEmptyConfigGroupIsEnabledOrRefused(t *testing.T) {
 	refused := 0
 	for _, configType := range configTypes {
 		decode := func(text string) (any, error) {
-			into := reflect.New(configType).Interface()
+			into := newConfig(configType)
 			return into, config.Decode([]byte(text), into)
 		}
 		walkConfig(configType, "", func(path string, typ reflect.Type) {
@@ -100,7 +135,7 @@ func TestEmptyConfigGroupInOtherNotations(t *testing.T) {
 		"admission:\nadmins:\nlisten:\n":                      "",
 		"# nothing\n":                                         "",
 	} {
-		err := config.Decode([]byte(text), new(server.Config))
+		err := config.Decode([]byte(text), server.NewConfig(extensions.Server()))
 		if (err == nil) != (want == "") || (err != nil && !strings.Contains(err.Error(), want)) {
 			t.Errorf("%q: got %v, want %q", text, err, want)
 		}

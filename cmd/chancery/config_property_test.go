@@ -20,6 +20,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/chancery-project/chancery/agent"
+	"github.com/chancery-project/chancery/cmd/chancery/extensions"
 	"github.com/chancery-project/chancery/internal/config"
 	"github.com/chancery-project/chancery/server"
 	"github.com/chancery-project/chancery/test/process"
@@ -115,7 +116,7 @@ func startOnce(ctx context.Context, file string, isAgent bool) (loaded bool, err
 	stopped, stop := context.WithCancel(ctx)
 	stop()
 	if isAgent {
-		s, err := agent.Load(file)
+		s, err := agent.Load(file, extensions.Agent())
 		if err != nil {
 			return false, err
 		}
@@ -125,7 +126,7 @@ func startOnce(ctx context.Context, file string, isAgent bool) (loaded bool, err
 		}
 		return true, unlessCanceled(agent.Run(stopped, s, logger))
 	}
-	settings, err := server.Load(file)
+	settings, err := server.Load(file, extensions.Server())
 	if err != nil {
 		return false, err
 	} else if settings.Listen == "127.0.0.1:8443" || settings.Metrics == "127.0.0.1:9443" {
@@ -186,13 +187,13 @@ func changeEachKey(t *testing.T, original string, isAgent bool) {
 	oneIn := 60
 	typ := reflect.TypeFor[server.Config]()
 	check := func(data []byte) (*config.Check, error) {
-		return server.Check(t.Context(), data, file), server.CheckText(t.Context(), data, "/none/trial.yaml", nil)
+		return server.Check(t.Context(), data, file, extensions.Server()), server.CheckText(t.Context(), data, "/none/trial.yaml", nil, extensions.Server())
 	}
 	if isAgent {
 		oneIn = 10
 		typ = reflect.TypeFor[agent.Config]()
 		check = func(data []byte) (*config.Check, error) {
-			return agent.Check(data, file, false), agent.Check(data, "/none/trial.yaml", true).Err
+			return agent.Check(data, file, false, extensions.Agent()), agent.Check(data, "/none/trial.yaml", true, extensions.Agent()).Err
 		}
 		s.sh("mkdir empty; chancery authority init -c server.yaml; cp roots.pem trusted.pem")
 	} else {

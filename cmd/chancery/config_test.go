@@ -14,6 +14,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/ca/store/postgres/pgtest"
+	"github.com/chancery-project/chancery/cmd/chancery/extensions"
 	"github.com/chancery-project/chancery/internal/testenv"
 	"github.com/chancery-project/chancery/server"
 	"github.com/chancery-project/chancery/test/process"
@@ -77,7 +78,7 @@ func TestTheServerAndBothChecksRefuseMissingRows(t *testing.T) {
 	t.Parallel()
 	s := initialized(t, "")
 	s.says("config check", 0, "")
-	st := pkitest.Must(pkitest.Must(server.Load(s.path("server.yaml"))).Storage.OpenState(t.Context()))
+	st := pkitest.Must(pkitest.Must(server.Load(s.path("server.yaml"), extensions.Server())).Storage.OpenState(t.Context()))
 	err := replica.Change(t.Context(), st.Store, st.Sealer, func(next *document.Document) error {
 		lost := document.Shard{Digest: bytes.Repeat([]byte{1}, 32), Stamp: "lost"}
 		next.Rows = &document.Rows{Shards: map[int]document.Shard{0: lost}}

@@ -15,6 +15,7 @@ import (
 	"github.com/chancery-project/chancery/admin/client"
 	"github.com/chancery-project/chancery/agent"
 	"github.com/chancery-project/chancery/cmd/chancery/dev"
+	"github.com/chancery-project/chancery/cmd/chancery/extensions"
 	"github.com/chancery-project/chancery/diagnose/doctor"
 	"github.com/chancery-project/chancery/internal/config"
 	"github.com/chancery-project/chancery/machine/join"
@@ -93,9 +94,11 @@ func needsServer(cmd *cobra.Command, args []string) bool {
 	return true
 }
 
-// passAdminOptions puts the flags of tls:// addresses in the command's context.
+// passAdminOptions puts in the command's context the flags of tls:// addresses, and the extensions whose keys a
+// server's config may have.
 func passAdminOptions(cmd *cobra.Command) {
 	if ctx := cmd.Context(); ctx != nil {
+		ctx = adminflags.WithExtensions(ctx, extensions.Server())
 		cmd.SetContext(client.WithOptions(ctx, adminflags.ClientOptions(cmd)))
 	}
 }
@@ -126,7 +129,7 @@ func findServer(cmd *cobra.Command, args []string) error {
 	if !cli.IsRegular(file) {
 		return nil
 	}
-	settings, mistake := server.Load(file)
+	settings, mistake := server.Load(file, extensions.Server())
 	if mistake == nil {
 		adminflags.RememberSocket(cmd, file, settings.Storage.AdminSocket())
 		return nil
@@ -200,7 +203,7 @@ func selectDefault(cmd *cobra.Command) error {
 	// Setting the Value leaves the flag marked as not given, so suggested commands do not repeat it.
 	switch {
 	case flags.Changed("log"): // --log excludes -c, so set --admin
-		settings, mistake := server.Load(config)
+		settings, mistake := server.Load(config, extensions.Server())
 		if mistake == nil {
 			return flags.Lookup("admin").Value.Set(settings.Storage.AdminSocket())
 		}
@@ -238,13 +241,13 @@ func hasServerState(config string) bool {
 	if isMissing(config) {
 		return false
 	}
-	s, err := server.Load(config)
+	s, err := server.Load(config, extensions.Server())
 	return err != nil || !isMissing(s.Storage.RootsFile()) || !isMissing(s.Storage.AdminSocket())
 }
 
 // agentIsSetUp reports whether an agent's config is valid and, on a machine, has an enrollment.
 func agentIsSetUp(config string) bool {
-	s, err := agent.Load(config)
+	s, err := agent.Load(config, extensions.Agent())
 	if err != nil || s.Machine == nil {
 		return err == nil
 	}
@@ -258,7 +261,7 @@ func isAgentConfig(file string) bool {
 }
 
 func isInvalidAgent(config string) bool {
-	_, err := agent.Load(config)
+	_, err := agent.Load(config, extensions.Agent())
 	return err != nil && !isMissing(config)
 }
 

@@ -74,9 +74,12 @@ var configKinds = map[reflect.Kind]string{
 }
 
 func configKeys(t *testing.T, config reflect.Type, prefix string) (keys []configKey) {
-	comments := fieldComments(t, config)
-	for f := range config.Fields() {
-		name := jsonName(f)
+	comments := map[reflect.Type]map[string]string{}
+	for _, f := range declaredFields(config) {
+		if comments[f.in] == nil {
+			comments[f.in] = fieldComments(t, f.in)
+		}
+		name := jsonName(f.StructField)
 		typ := f.Type
 		if f.Anonymous {
 			keys = append(keys, configKeys(t, typ, prefix)...)
@@ -93,7 +96,7 @@ func configKeys(t *testing.T, config reflect.Type, prefix string) (keys []config
 			k.group = typ
 		}
 		// "Listen is the address." becomes "The address.", and "Files lists paths." becomes "Lists paths."
-		m := regexp.MustCompile(`(?s)^` + f.Name + `,?\s+(?:(?:is|are)\s+)?(.+)`).FindStringSubmatch(comments[f.Name])
+		m := regexp.MustCompile(`(?s)^` + f.Name + `,?\s+(?:(?:is|are)\s+)?(.+)`).FindStringSubmatch(comments[f.in][f.Name])
 		if name == "" || k.kind == "" || m == nil {
 			t.Fatalf("%s.%s needs a json tag, a type in configKinds and a comment that starts with its name",
 				config, f.Name)
@@ -114,9 +117,9 @@ var zeroDefault = regexp.MustCompile("\\s+Default:?\\s+`?(none|false)`?\\.")
 
 // inYAMLTerms drops zero defaults from a field's comment, and replaces the Go names of its siblings with their keys.
 func inYAMLTerms(doc string, config reflect.Type, field string) string {
-	for f := range config.Fields() {
+	for _, f := range declaredFields(config) {
 		if f.Name != field && !f.Anonymous {
-			doc = regexp.MustCompile(`([^.]\s)`+f.Name+`\b`).ReplaceAllString(doc, "$1`"+jsonName(f)+"`")
+			doc = regexp.MustCompile(`([^.]\s)`+f.Name+`\b`).ReplaceAllString(doc, "$1`"+jsonName(f.StructField)+"`")
 		}
 	}
 	return zeroDefault.ReplaceAllString(doc, "")

@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/chancery-project/chancery/agent"
+	"github.com/chancery-project/chancery/cmd/chancery/extensions"
 	"github.com/chancery-project/chancery/internal/config"
 	"github.com/chancery-project/chancery/server"
 )
@@ -94,8 +95,8 @@ func TestConfigExamples(t *testing.T) {
 		t.Fatal(err)
 	}
 	for name, load := range map[string]func(string) error{
-		"server": func(file string) error { _, err := server.Load(file); return err },
-		"agent":  func(file string) error { _, err := agent.Load(file); return err },
+		"server": func(file string) error { _, err := server.Load(file, extensions.Server()); return err },
+		"agent":  func(file string) error { _, err := agent.Load(file, extensions.Agent()); return err },
 	} {
 		_, example, found := strings.Cut(string(data), "```yaml\n# "+name+"\n")
 		if !found {
@@ -114,39 +115,41 @@ func TestConfigExamples(t *testing.T) {
 
 // TestUnknownFieldsAreNamed puts an unknown field into every struct of both configs.
 func TestUnknownFieldsAreNamed(t *testing.T) {
+	ofServer := func() any { return server.NewConfig(extensions.Server()) }
+	ofAgent := func() any { return agent.NewConfig(extensions.Agent()) }
 	for _, c := range []struct {
 		into       any
 		yaml, path string
 	}{
-		{new(server.Config), "%: 1", "%"},
-		{new(server.Config), "state: {%: 1}", "state.%"},
-		{new(server.Config), "state: {postgres: {%: 1}}", "state.postgres.%"},
-		{new(server.Config), "state: {kubernetes: {%: 1}}", "state.kubernetes.%"},
-		{new(server.Config), "issuer: {%: 1}", "issuer.%"},
-		{new(server.Config), "parent: {%: 1}", "parent.%"},
-		{new(server.Config), "parent: {vault: {%: 1}}", "parent.vault.%"},
-		{new(server.Config), "issuers: [{%: 1}]", "issuers[0].%"},
-		{new(server.Config), "lifetimes: {%: 1}", "lifetimes.%"},
-		{new(server.Config), "rotation: {%: 1}", "rotation.%"},
-		{new(server.Config), "naming: {%: 1}", "naming.%"},
-		{new(server.Config), "naming: {rules: [{%: 1}]}", "naming.rules[0].%"},
-		{new(server.Config), "naming: {clusters: [{%: 1}]}", "naming.clusters[0].%"},
-		{new(server.Config), "policy: {%: 1}", "policy.%"},
-		{new(server.Config), "policy: {clusters: [{%: 1}]}", "policy.clusters[0].%"},
-		{new(server.Config), "policy: {providers: [{%: 1}]}", "policy.providers[0].%"},
-		{new(server.Config), "policy: {jwks: {%: 1}}", "policy.jwks.%"},
-		{new(server.Config), "policy: {webhook: {%: 1}}", "policy.webhook.%"},
-		{new(server.Config), "profile: {%: 1}", "profile.%"},
-		{new(server.Config), "keys: {%: 1}", "keys.%"},
-		{new(server.Config), "keys: {secrets: {%: 1}}", "keys.secrets.%"},
-		{new(server.Config), "clusters: [{name: a}, {%: 1}]", "clusters[1].%"},
-		{new(server.Config), "admission: {%: 1}", "admission.%"},
-		{new(server.Config), "admission: {perNode: {%: 1}}", "admission.perNode.%"},
-		{new(server.Config), "connections: {%: 1}", "connections.%"},
-		{new(server.Config), "federation: [{%: 1}]", "federation[0].%"},
-		{new(server.Config), "bundleEndpoint: {%: 1}", "bundleEndpoint.%"},
-		{new(agent.Config), "%: 1", "%"},
-		{new(agent.Config), "naming: [{%: 1}]", "naming[0].%"},
+		{ofServer(), "%: 1", "%"},
+		{ofServer(), "state: {%: 1}", "state.%"},
+		{ofServer(), "state: {postgres: {%: 1}}", "state.postgres.%"},
+		{ofServer(), "state: {kubernetes: {%: 1}}", "state.kubernetes.%"},
+		{ofServer(), "issuer: {%: 1}", "issuer.%"},
+		{ofServer(), "parent: {%: 1}", "parent.%"},
+		{ofServer(), "parent: {vault: {%: 1}}", "parent.vault.%"},
+		{ofServer(), "issuers: [{%: 1}]", "issuers[0].%"},
+		{ofServer(), "lifetimes: {%: 1}", "lifetimes.%"},
+		{ofServer(), "rotation: {%: 1}", "rotation.%"},
+		{ofServer(), "naming: {%: 1}", "naming.%"},
+		{ofServer(), "naming: {rules: [{%: 1}]}", "naming.rules[0].%"},
+		{ofServer(), "naming: {clusters: [{%: 1}]}", "naming.clusters[0].%"},
+		{ofServer(), "policy: {%: 1}", "policy.%"},
+		{ofServer(), "policy: {clusters: [{%: 1}]}", "policy.clusters[0].%"},
+		{ofServer(), "policy: {providers: [{%: 1}]}", "policy.providers[0].%"},
+		{ofServer(), "policy: {jwks: {%: 1}}", "policy.jwks.%"},
+		{ofServer(), "policy: {webhook: {%: 1}}", "policy.webhook.%"},
+		{ofServer(), "profile: {%: 1}", "profile.%"},
+		{ofServer(), "keys: {%: 1}", "keys.%"},
+		{ofServer(), "keys: {secrets: {%: 1}}", "keys.secrets.%"},
+		{ofServer(), "clusters: [{name: a}, {%: 1}]", "clusters[1].%"},
+		{ofServer(), "admission: {%: 1}", "admission.%"},
+		{ofServer(), "admission: {perNode: {%: 1}}", "admission.perNode.%"},
+		{ofServer(), "connections: {%: 1}", "connections.%"},
+		{ofServer(), "federation: [{%: 1}]", "federation[0].%"},
+		{ofServer(), "bundleEndpoint: {%: 1}", "bundleEndpoint.%"},
+		{ofAgent(), "%: 1", "%"},
+		{ofAgent(), "naming: [{%: 1}]", "naming[0].%"},
 	} {
 		const name = "colour"
 		err := config.Decode([]byte(strings.ReplaceAll(c.yaml, "%", name)), c.into)

@@ -30,6 +30,7 @@ import (
 	"github.com/chancery-project/chancery/cmd/chancery/dev"
 	"github.com/chancery-project/chancery/cmd/chancery/doctor"
 	"github.com/chancery-project/chancery/cmd/chancery/downstream"
+	"github.com/chancery-project/chancery/cmd/chancery/extensions"
 	"github.com/chancery-project/chancery/cmd/chancery/inspect"
 	"github.com/chancery-project/chancery/cmd/chancery/join"
 	"github.com/chancery-project/chancery/cmd/chancery/jwt"
@@ -156,26 +157,29 @@ func newCommands() *cobra.Command {
 		PersistentPreRunE: findServer,
 	}
 	root.SetFlagErrorFunc(flagError)
-	authority := server.AuthorityCommand()
+	servers := extensions.Server()
+	authority := server.AuthorityCommand(servers)
 	authority.AddCommand(ceremony.Command(), ceremony.ImportCommand())
 	devAdmin := dev.DefaultAdmin()
 	root.AddCommand(
-		agent.Command(), agent.CSICommand(), authority, backupCommand(), bundlekey.Command(devAdmin),
-		bundlekey.RecoveryCommand(devAdmin), configCommand(), dev.Command(), doctor.Command(), downstream.Command(),
-		inspect.Command(), join.Command(), jwt.Command(devAdmin), log.Command(), machine.Command(),
-		machine.TokenCommand(), mesh.Command(), naming.Command(), policy.Command(devAdmin), preflight.Command(),
-		proxy.Command(agentconfig.DefaultSocket), registration.Command(), replica.Command(), revoke.Command(),
-		revoke.RestoreCommand(), rotate.Command(devAdmin), server.Command(), server.BootstrapCommand(),
-		spire.Command(devAdmin), state.Command(), status.Command(),
-		svid.Command(agentconfig.DefaultSocket, dev.DefaultSocket()), trust.Command(devAdmin), ui.Command(devAdmin),
-		versionCommand(b), whoami.WhoAmICommand(), whoami.CertCommand(), why.Command())
+		agent.Command(extensions.Agent()), agent.CSICommand(extensions.CSI()), authority, backupCommand(),
+		bundlekey.Command(devAdmin), bundlekey.RecoveryCommand(devAdmin), configCommand(), dev.Command(servers),
+		doctor.Command(servers, extensions.Agent()), downstream.Command(), inspect.Command(), join.Command(),
+		jwt.Command(devAdmin), log.Command(servers), machine.Command(), machine.TokenCommand(), naming.Command(),
+		preflight.Command(extensions.Chart()), registration.Command(), replica.Command(servers), revoke.Command(),
+		revoke.RestoreCommand(), rotate.Command(devAdmin), server.Command(servers),
+		server.BootstrapCommand(extensions.Chart()), spire.Command(devAdmin), state.Command(servers),
+		status.Command(extensions.Why()), svid.Command(agentconfig.DefaultSocket, dev.DefaultSocket()),
+		trust.Command(devAdmin), ui.Command(devAdmin, extensions.Console(), extensions.Why()), versionCommand(b),
+		whoami.WhoAmICommand(), whoami.CertCommand(), why.Command(extensions.Why()))
+	root.AddCommand(mesh.Command(), policy.Command(devAdmin), proxy.Command(agentconfig.DefaultSocket))
 	return root
 }
 
 // backupCommand returns `chancery state export` under the name `chancery backup`. Cobra's aliases cannot change the
 // level of a command.
 func backupCommand() *cobra.Command {
-	group := state.Command()
+	group := state.Command(extensions.Server())
 	all := group.Commands()
 	cmd := all[slices.IndexFunc(all, func(c *cobra.Command) bool { return c.Name() == "export" })]
 	group.RemoveCommand(cmd)

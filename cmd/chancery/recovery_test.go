@@ -28,6 +28,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/ca/store/postgres/pgtest"
+	"github.com/chancery-project/chancery/cmd/chancery/extensions"
 	"github.com/chancery-project/chancery/csr/satoken/tokentest"
 	"github.com/chancery-project/chancery/internal/testenv"
 	"github.com/chancery-project/chancery/server"
@@ -589,7 +590,7 @@ func bundleKeyLostTest(t *testing.T, blocks []string) {
 	s.trusts() // which leaves the agent with the pin
 	s.sh(export + " && chancery revoke " + revoked + "late -c server.yaml --wait 0s")
 	s.server.stop()
-	settings, err := server.Load(s.path("server.yaml"))
+	settings, err := server.Load(s.path("server.yaml"), extensions.Server())
 	if err != nil {
 		t.Fatal(err)
 	}

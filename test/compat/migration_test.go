@@ -12,6 +12,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document/migrate"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/store"
+	"github.com/chancery-project/chancery/cmd/chancery/extensions"
 	"github.com/chancery-project/chancery/server"
 )
 
@@ -23,7 +24,7 @@ func (s site) load() (data []byte, version uint64) {
 		check(s.T, err)
 		return data, version
 	}
-	settings, err := server.Load(s.path("server.yaml"))
+	settings, err := server.Load(s.path("server.yaml"), extensions.Server())
 	check(s.T, err)
 	stored, err := settings.Storage.OpenState(s.Context())
 	check(s.T, err)

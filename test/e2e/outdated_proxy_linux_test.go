@@ -22,6 +22,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"sigs.k8s.io/yaml"
 
+	"github.com/chancery-project/chancery/cmd/chancery/extensions"
 	"github.com/chancery-project/chancery/deploy/bootstrap"
 	"github.com/chancery-project/chancery/kube/dependents"
 	"github.com/chancery-project/chancery/test/apiserver/serverpod"
@@ -76,7 +77,7 @@ func (h *upgradeHook) expect(passes bool, want string) string {
 	var out strings.Builder
 	Eventually(h.t, waitTimeout, "the hook's verdict", func() error {
 		out.Reset()
-		err := bootstrap.Guard(h.t.Context(), h.kubeconfig, "upgrade", h.plan, &out)
+		err := bootstrap.Guard(h.t.Context(), h.kubeconfig, "upgrade", h.plan, extensions.Chart(), &out)
 		if (err == nil) != passes || !regexp.MustCompile(want).MatchString(out.String()) {
 			return fmt.Errorf("%v; want %q in:\n%s", err, want, &out)
 		}

@@ -12,6 +12,7 @@ import (
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/replica"
+	"github.com/chancery-project/chancery/cmd/chancery/extensions"
 	"github.com/chancery-project/chancery/server"
 	"github.com/chancery-project/chancery/test/process"
 	"github.com/chancery-project/chancery/trust/pki/pkitest"
@@ -65,7 +66,7 @@ func TestARegistrationChoosesItsKeyType(t *testing.T) {
 func TestAnExistingInstallationTurnsOnDerivedNames(t *testing.T) {
 	t.Parallel()
 	s := NewServer(t, serverYAML{})
-	stored := pkitest.Must(pkitest.Must(server.Load(s.Config)).Storage.OpenState(t.Context()))
+	stored := pkitest.Must(pkitest.Must(server.Load(s.Config, extensions.Server())).Storage.OpenState(t.Context()))
 	check(t, replica.Change(t.Context(), stored.Store, stored.Sealer, func(d *document.Document) error {
 		d.DerivedNames = false
 		return nil

@@ -20,7 +20,6 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/chancery-project/chancery/agent"
 	"github.com/chancery-project/chancery/ca/backup"
 	"github.com/chancery-project/chancery/ca/issuelog"
 	"github.com/chancery-project/chancery/ca/keys"
@@ -33,6 +32,7 @@ import (
 	"github.com/chancery-project/chancery/machine/join"
 	"github.com/chancery-project/chancery/machine/regfile"
 	"github.com/chancery-project/chancery/mesh/cmd/policy"
+	"github.com/chancery-project/chancery/mesh/meshagent"
 	"github.com/chancery-project/chancery/mesh/meshsync/meshclient"
 	"github.com/chancery-project/chancery/mesh/policyserver"
 	"github.com/chancery-project/chancery/mesh/registry"
@@ -164,7 +164,7 @@ var readers = []reader{
 	{name: "high-water mark", read: func(file string) error {
 		return second(replica.ReadHighWaterMark(file, trust.Domain{}, nil))
 	}},
-	{name: "labels", read: func(file string) error { return second(agent.ReadLabels(file)) }},
+	{name: "labels", read: func(file string) error { return second(meshagent.ReadLabels(file)) }},
 	{name: "token", read: func(file string) error { return second(client.TokenFile(file)(context.Background())) }},
 	{name: "CA files", read: func(file string) error { return second(pki.ReadFile(file)) }},
 	{name: "sealing key", read: func(file string) error { return second(keys.LoadSealer(file)) }},

@@ -20,6 +20,7 @@ import (
 	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
 	"sigs.k8s.io/yaml"
 
+	"github.com/chancery-project/chancery/cmd/chancery/extensions"
 	"github.com/chancery-project/chancery/deploy/bootstrap"
 	"github.com/chancery-project/chancery/kube/dependents"
 	"github.com/chancery-project/chancery/test/process"
@@ -99,7 +100,7 @@ func (h *hooked) guard(spec *corev1.PodSpec, out *strings.Builder) error {
 	if err != nil {
 		return err
 	}
-	return bootstrap.Guard(h.Context(), kubeconfig, command, plan, out)
+	return bootstrap.Guard(h.Context(), kubeconfig, command, plan, extensions.Chart(), out)
 }
 
 func (h *hooked) succeeds(args string) {

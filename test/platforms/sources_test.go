@@ -14,6 +14,7 @@ import (
 	rbacv1 "k8s.io/api/rbac/v1"
 	"sigs.k8s.io/yaml"
 
+	"github.com/chancery-project/chancery/cmd/chancery/extensions"
 	"github.com/chancery-project/chancery/server"
 	"github.com/chancery-project/chancery/server/sources"
 	"github.com/chancery-project/chancery/test/process"
@@ -123,7 +124,7 @@ func loadServerConfig(t *testing.T, all objects) *server.Settings {
 	path := filepath.Join(t.TempDir(), "server.yaml")
 	text := get[corev1.ConfigMap](t, all, "ConfigMap/chancery").Data["server.yaml"]
 	check(t, os.WriteFile(path, []byte(text), 0o600))
-	s, err := server.Load(path)
+	s, err := server.Load(path, extensions.Server())
 	check(t, err)
 	return s
 }
@@ -152,7 +153,7 @@ func checkPairConfig(t *testing.T, all objects, from, to rootSource) {
 		}
 	}
 	groups := hook.Spec.Containers[0].Env[0].Value
-	_, err := server.ParseSources([]byte(groups))
+	_, err := server.ParseSources([]byte(groups), extensions.Server())
 	check(t, err)
 	if file := get[corev1.ConfigMap](t, all, "ConfigMap/chancery").Data["root.pem"]; file != "a\nb\n" ||
 		!strings.HasSuffix(s.Rotation.Replace.With, to.with) || !strings.Contains(groups, to.with) {

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/chancery-project/chancery/mesh/kuma"
+	"github.com/chancery-project/chancery/mesh/meshserver"
 )
 
 // The values that the guides for Kuma, Istio and SPIRE give reach the configs.
@@ -12,8 +13,9 @@ func TestValuesForTakingOver(t *testing.T) {
 	all := render(t, "--set=mesh.enabled=true,mesh.passthrough=false,mesh.config.kuma.mode=enforce",
 		"--set=kuma.installCRDs=true,agent.config.federateROOTCA=true", "--set-json=server.config.siblings=[]")
 	s := loadServerConfig(t, all)
-	if *s.Mesh.Passthrough || s.Mesh.Kuma.Mode != kuma.Enforce || s.Siblings == nil {
-		t.Errorf("the mesh is %+v, and the siblings are %#v", s.Mesh, s.Siblings)
+	mesh := s.Extensions[0].(*meshserver.Config).Mesh
+	if *mesh.Passthrough || mesh.Kuma.Mode != kuma.Enforce || s.Siblings == nil {
+		t.Errorf("the mesh is %+v, and the siblings are %#v", mesh, s.Siblings)
 	}
 	if agent := configOf(t, all, "chancery-agent", "agent.yaml"); agent["federateROOTCA"] != true {
 		t.Errorf("the agent's config is %v", agent)

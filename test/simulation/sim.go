@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/chancery-project/chancery/cmd/chancery/extensions"
 	"github.com/chancery-project/chancery/server"
 	"github.com/chancery-project/chancery/test/simulation/world"
 	"github.com/chancery-project/chancery/trust/pki/pkitest"
@@ -112,6 +113,7 @@ func play(t *testing.T, main Main, job Job, save func(Result)) {
 		script.Layout.Undeclared = revocations.undeclared
 	}
 	world.Run(t, func(w *world.World) {
+		w.AgentExtensions = extensions.Agent()
 		time.Sleep(time.Until(start))
 		w.Began = start
 		s := &sim{
@@ -171,7 +173,7 @@ func play(t *testing.T, main Main, job Job, save func(Result)) {
 
 // serve is `chancery server`, without its settings for the whole process.
 func (s *sim) serve(ctx context.Context, r *world.Replica, listening func()) error {
-	settings, err := server.Load(r.ConfigFile())
+	settings, err := server.Load(r.ConfigFile(), extensions.Server())
 	if err != nil {
 		return err
 	}

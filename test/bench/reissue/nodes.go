@@ -15,6 +15,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/chancery-project/chancery/agent"
+	"github.com/chancery-project/chancery/cmd/chancery/extensions"
 	"github.com/chancery-project/chancery/test/apiserver"
 	"github.com/chancery-project/chancery/test/bench/parts"
 )
@@ -96,7 +97,7 @@ func (p *player) nodeAgent(ctx context.Context, i int) error {
 	parts.Check(os.Mkdir(dir, 0o700))
 	parts.Check(os.WriteFile(filepath.Join(dir, "token"), []byte(p.share.Agents[i].Token), 0o600))
 	parts.Check(os.WriteFile(file, fmt.Appendf(nil, nodeAgentConfig, p.share.Server, p.share.Roots), 0o600))
-	settings, err := agent.Load(file)
+	settings, err := agent.Load(file, extensions.Agent())
 	if err != nil {
 		return err
 	}

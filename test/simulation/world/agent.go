@@ -51,7 +51,7 @@ func (a *Agent) Start() {
 		a.Write("agent.yaml", fmt.Sprintf("{socket: agent.sock, metrics: %q, %s}", a.Metrics(), a.modeConfig()))
 	}
 	a.run(func(ctx context.Context) error {
-		settings, err := agent.Load(file)
+		settings, err := agent.Load(file, a.world.AgentExtensions)
 		if err != nil {
 			return err
 		}

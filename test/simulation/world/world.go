@@ -15,6 +15,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/chancery-project/chancery/agent"
 	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/clock/clocktest"
 )
@@ -27,6 +28,8 @@ type World struct {
 
 	// Serve runs the server of a replica's ConfigFile until ctx is canceled. It calls listening once it listens.
 	Serve func(ctx context.Context, r *Replica, listening func()) error
+	// AgentExtensions are those of every agent. Without any, the agents belong to the CA alone.
+	AgentExtensions []agent.Extension
 
 	DNS      Switch           // of the name server
 	APIClock *clocktest.Clock // dates the pods' tokens

@@ -11,6 +11,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/rows"
+	"github.com/chancery-project/chancery/cmd/chancery/extensions"
 	"github.com/chancery-project/chancery/server"
 	"github.com/chancery-project/chancery/test/bench/parts"
 )
@@ -33,7 +34,7 @@ func (f Fleet) Seed(ctx context.Context, binary, config string) (ed25519.Private
 	if err := parts.MakeAuthority(ctx, binary, config); err != nil {
 		return nil, err
 	}
-	settings, err := server.Load(config)
+	settings, err := server.Load(config, extensions.Server())
 	if err != nil {
 		return nil, err
 	}

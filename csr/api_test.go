@@ -25,7 +25,7 @@ import (
 )
 
 func TestIstioRefusals(t *testing.T) {
-	w := newWorld(t, func(w *world, c *csr.Config) {
+	w := newEndpoint(t, func(w *endpoint, c *csr.Config) {
 		c.Profile = must(ca.NewProfile("workload", ca.ProfileConfig{KeyTypes: []string{"p256"}, IDPaths: []string{"/ns/foo/sa/*"}}))
 	})
 	good := bearer(token(claims{}))
@@ -89,7 +89,7 @@ func wantLifetime(t *testing.T, cert *x509.Certificate, want time.Duration) {
 }
 
 func TestD20Lifetimes(t *testing.T) {
-	w := newWorld(t, func(w *world, c *csr.Config) {
+	w := newEndpoint(t, func(w *endpoint, c *csr.Config) {
 		c.Profile = must(ca.NewProfile("workload", ca.ProfileConfig{DefaultTTL: "2h", MaxTTL: "4h"}))
 	})
 	for _, tc := range []struct {
@@ -140,11 +140,11 @@ func TestD20Lifetimes(t *testing.T) {
 }
 
 // chainOf makes an issuer with two intermediates above it, under a bundle with two more roots.
-func chainOf(t *testing.T, w *world) (*ca.Issuer, []*x509.Certificate) {
+func chainOf(t *testing.T, w *endpoint) (*ca.Issuer, []*x509.Certificate) {
 	t.Helper()
 	roots := []*x509.Certificate{w.made.Root}
 	for range 2 {
-		roots = append(roots, must(ca.Create(t.Context(), ca.CreateConfig{Domain: td, LogID: ca.MinLogID + 1, Log: w.log})).Root)
+		roots = append(roots, must(ca.Create(t.Context(), ca.CreateConfig{Domain: td, LogID: ca.MinLogID + 1, Log: w.made.Log})).Root)
 	}
 	parent := *w.made.Root
 	parentKey := w.made.RootKey
@@ -164,7 +164,7 @@ func chainOf(t *testing.T, w *world) (*ca.Issuer, []*x509.Certificate) {
 		parentKey = key
 	}
 	i, err := ca.NewIssuer(ca.IssuerConfig{
-		Domain: td, Key: parentKey, Chain: chain, Bundle: must(trust.NewBundle(td, 9, roots)), LogID: ca.MinLogID + 1, Log: w.log,
+		Domain: td, Key: parentKey, Chain: chain, Bundle: must(trust.NewBundle(td, 9, roots)), LogID: ca.MinLogID + 1, Log: w.made.Log,
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -173,7 +173,7 @@ func chainOf(t *testing.T, w *world) (*ca.Issuer, []*x509.Certificate) {
 }
 
 func TestResponseShape(t *testing.T) {
-	w := newWorld(t)
+	w := newEndpoint(t)
 	long, roots := chainOf(t, w)
 	w.issuer.Store(long)
 	resp, err := w.istio(bearer(token(claims{})), ask(""))
@@ -237,7 +237,7 @@ func verifyNative(t testing.TB, r *chanceryv1.IssueResponse, i int, want string)
 }
 
 func TestNativeBatchSizes(t *testing.T) {
-	w := newWorld(t)
+	w := newEndpoint(t)
 	one := askNative("")
 	for _, n := range []int{0, 1, 100, 101} {
 		resp, err := w.native(bearer(token(claims{})), slices.Repeat([]*chanceryv1.CertificateRequest{one}, n)...)
@@ -262,7 +262,7 @@ func TestNativeBatchSizes(t *testing.T) {
 }
 
 func TestNativeOneBadRequestDoesNotTouchTheOthers(t *testing.T) {
-	w := newWorld(t, withPods)
+	w := newEndpoint(t, withPods)
 	overflow := askNative(webURI)
 	overflow.Lifetime = &durationpb.Duration{Seconds: math.MaxInt64}
 	badNanos := askNative(webURI)
@@ -305,7 +305,7 @@ func TestNativeOneBadRequestDoesNotTouchTheOthers(t *testing.T) {
 }
 
 func TestD19RefusalsSayWhenToTryAgain(t *testing.T) {
-	w := newWorld(t, func(w *world, c *csr.Config) {
+	w := newEndpoint(t, func(w *endpoint, c *csr.Config) {
 		c.Admission = admission.Config{PerIdentity: admission.Rate{PerSecond: 0.001, Burst: 2}}
 	})
 	me := bearer(token(claims{}))
@@ -333,7 +333,7 @@ func TestD19RefusalsSayWhenToTryAgain(t *testing.T) {
 func TestInternalDetailsDoNotLeak(t *testing.T) {
 	const secret = "dial tcp 10.96.0.1:443: /etc/chancery/kubeconfig"
 	unavailable := &csr.Denial{Code: codes.Unavailable, Reason: csr.ReasonPodUnknown, Detail: secret}
-	w := newWorld(t,
+	w := newEndpoint(t,
 		withBroken("internal", func() error { return errors.New(secret) }),
 		withBroken("unavailable", func() error { return unavailable }),
 		withBroken("forbidden", func() error {
@@ -381,7 +381,7 @@ func TestInternalDetailsDoNotLeak(t *testing.T) {
 
 // The parts that responses share are never modified.
 func TestSharedPartsStayAsTheyAre(t *testing.T) {
-	w := newWorld(t)
+	w := newEndpoint(t)
 	first, err := w.native(bearer(token(claims{})), askNative(""), askNative(""))
 	if err != nil {
 		t.Fatal(err)

@@ -21,7 +21,7 @@ const failure = "request authenticate failure" // the message that Istio's clien
 
 // expect runs a call against both APIs. An empty reason wants a certificate for the ID; otherwise the caller must not
 // be authenticated.
-func (w *world) expect(t *testing.T, c call, id, reason string) {
+func (w *endpoint) expect(t *testing.T, c call, id, reason string) {
 	t.Helper()
 	resp, err := w.istio(c, ask(""))
 	own, nativeErr := w.native(c, askNative(""))
@@ -40,7 +40,7 @@ func (w *world) expect(t *testing.T, c call, id, reason string) {
 }
 
 func TestAuthenticateByToken(t *testing.T) {
-	w := newWorld(t)
+	w := newEndpoint(t)
 	good := token(claims{})
 	for _, tc := range []struct {
 		name   string
@@ -68,16 +68,16 @@ func TestAuthenticateByToken(t *testing.T) {
 }
 
 func TestD18ClusterComesFromTheHeader(t *testing.T) {
-	one := newWorld(t)
-	two := newWorld(t, func(w *world, c *csr.Config) {
+	one := newEndpoint(t)
+	two := newEndpoint(t, func(w *endpoint, c *csr.Config) {
 		c.Clusters["west"] = csr.ClusterConfig{Cluster: newKubeCluster(t, "west")}
 	})
-	nameless := newWorld(t, func(w *world, c *csr.Config) { c.Clusters[""] = c.Clusters["Kubernetes"] })
+	nameless := newEndpoint(t, func(w *endpoint, c *csr.Config) { c.Clusters[""] = c.Clusters["Kubernetes"] })
 	good := token(claims{})
 	west := token(claims{kid: "west"})
 	for _, tc := range []struct {
 		name   string
-		w      *world
+		w      *endpoint
 		call   call
 		reason string
 	}{
@@ -105,7 +105,7 @@ func expired(c *x509.Certificate) {
 }
 
 func TestD16RenewalByCertificate(t *testing.T) {
-	w := newWorld(t, func(w *world, c *csr.Config) {
+	w := newEndpoint(t, func(w *endpoint, c *csr.Config) {
 		c.Clusters["west"] = csr.ClusterConfig{Cluster: newKubeCluster(t, "west"), MaxRenewalAge: time.Hour}
 	})
 	aged := func(cluster string, age time.Duration) *ca.Attestation {
@@ -116,7 +116,7 @@ func TestD16RenewalByCertificate(t *testing.T) {
 	good := w.svid(webURI, fresh("Kubernetes"))
 	issuer := w.made.IssuerKey
 	expired := w.resign(good, issuer, expired)
-	foreign := newWorld(t).svid(webURI, fresh("Kubernetes"))
+	foreign := newEndpoint(t).svid(webURI, fresh("Kubernetes"))
 	otherDomain := w.resign(good, issuer, func(c *x509.Certificate) {
 		c.URIs[0].Host = "other.test"
 		c.ExtraExtensions = withoutSAN(c.Extensions)
@@ -163,7 +163,7 @@ func TestD16RenewalByCertificate(t *testing.T) {
 
 // A rejected token is logged even when the client certificate authenticates the caller instead.
 func TestD16TokenThatACertificateStoodInForIsLogged(t *testing.T) {
-	w := newWorld(t)
+	w := newEndpoint(t)
 	good := w.svid(webURI, fresh("Kubernetes"))
 	w.expect(t, shows(good), webURI, "")
 	if log := w.output.String(); strings.Contains(log, "token rejected") {
@@ -178,7 +178,7 @@ func TestD16TokenThatACertificateStoodInForIsLogged(t *testing.T) {
 // Renewal by certificate copies the attestation, so a stolen key stops working when the attestation expires. A token
 // starts a new attestation.
 func TestD16AttestationIsCopiedOnRenewal(t *testing.T) {
-	w := newWorld(t, withPods)
+	w := newEndpoint(t, withPods)
 	issued := func(c call) (*trust.Identity, *ca.Attestation) {
 		t.Helper()
 		key := newKey()
@@ -211,7 +211,7 @@ func TestD16AttestationIsCopiedOnRenewal(t *testing.T) {
 }
 
 func TestD16RenewalNeedsItsOwnPod(t *testing.T) {
-	w := newWorld(t, withPods)
+	w := newEndpoint(t, withPods)
 	att := func(uid, node string) *ca.Attestation {
 		return &ca.Attestation{Cluster: "Kubernetes", Node: node, PodHash: csr.PodHash("Kubernetes", uid), Time: time.Now()}
 	}
@@ -232,7 +232,7 @@ func TestD16RenewalNeedsItsOwnPod(t *testing.T) {
 
 // If the token is rejected permanently and the certificate only temporarily, the caller gets the retryable error.
 func TestAuthenticateTemporaryRefusalOfTheCertificateCounts(t *testing.T) {
-	w := newWorld(t, withBroken("slow", func() error {
+	w := newEndpoint(t, withBroken("slow", func() error {
 		return &csr.Denial{Code: codes.Unavailable, Reason: csr.ReasonPodUnknown, Detail: "the watch is not synced", RetryAfter: 3 * time.Second}
 	}))
 	c := call{bearer("x", "clusterid", "slow").headers, w.svid(webURI, fresh("slow"))}
@@ -247,7 +247,7 @@ func TestAuthenticateTemporaryRefusalOfTheCertificateCounts(t *testing.T) {
 
 // If the token cannot be verified right now, the caller gets a retryable error, with no fallback to the certificate.
 func TestAuthenticateTemporaryRefusalOfTheTokenIsNoFallback(t *testing.T) {
-	w := newWorld(t, withPods, func(w *world, c *csr.Config) {
+	w := newEndpoint(t, withPods, func(w *endpoint, c *csr.Config) {
 		c.Clusters["Kubernetes"] = csr.ClusterConfig{Cluster: notSynced{w.pods}}
 	})
 	att := fresh("Kubernetes")
@@ -268,14 +268,14 @@ func (notSynced) Authenticate(context.Context, string) (csr.Caller, error) {
 }
 
 // both calls both APIs for the caller's own identity and returns their errors.
-func (w *world) both(c call) map[string]error {
+func (w *endpoint) both(c call) map[string]error {
 	_, a := w.istio(c, ask(""))
 	_, b := w.native(c, askNative(""))
 	return map[string]error{"istio": a, "native": b}
 }
 
 func TestD17Impersonation(t *testing.T) {
-	w := newWorld(t, withPods)
+	w := newEndpoint(t, withPods)
 	web := token(claims{uid: "uid-web"})
 	renewing := shows(w.svid("spiffe://cluster.local/ns/istio-system/sa/ztunnel", &ca.Attestation{
 		Cluster: "Kubernetes", Node: "node-1", PodHash: csr.PodHash("Kubernetes", "uid-zt"), Time: time.Now(),
@@ -340,7 +340,7 @@ func TestD17Impersonation(t *testing.T) {
 
 // A certificate that ztunnel gets for a pod does not attest that pod, so it cannot be used for renewal.
 func TestD16ImpersonatedCertificateIsNotRenewed(t *testing.T) {
-	w := newWorld(t, withPods)
+	w := newEndpoint(t, withPods)
 	key := newKey()
 	r := ask(webURI)
 	r.Csr = toPEM(newCSR(key, webURI))
@@ -356,7 +356,7 @@ func TestD16ImpersonatedCertificateIsNotRenewed(t *testing.T) {
 }
 
 func TestD17NamesInTheCSRMustBeTheImpersonatedIdentity(t *testing.T) {
-	w := newWorld(t, withPods)
+	w := newEndpoint(t, withPods)
 	for _, uri := range []string{dbURI, "spiffe://cluster.local/ns/istio-system/sa/ztunnel"} {
 		r := ask(webURI)
 		r.Csr = toPEM(newCSR(newKey(), uri))
@@ -366,7 +366,7 @@ func TestD17NamesInTheCSRMustBeTheImpersonatedIdentity(t *testing.T) {
 }
 
 func TestD18ImpersonationNeedsAPodWatch(t *testing.T) {
-	w := newWorld(t)
+	w := newEndpoint(t)
 	_, err := w.istio(bearer(ztunnel()), ask(webURI))
 	wantStatus(t, err, codes.Unauthenticated, csr.ReasonNoPodWatch, "request impersonation authentication failure")
 }
@@ -374,7 +374,7 @@ func TestD18ImpersonationNeedsAPodWatch(t *testing.T) {
 // The requested identity is issued exactly or denied. Metadata that is not a string must not fall back to the caller's
 // own identity.
 func TestD17ImpersonatedIdentityOfAnotherType(t *testing.T) {
-	w := newWorld(t, withPods)
+	w := newEndpoint(t, withPods)
 	for name, value := range map[string]any{"number": 7, "list": []any{webURI}, "object": map[string]any{"id": webURI}, "null": nil, "bool": true} {
 		r := ask("")
 		r.Metadata = must(structpb.NewStruct(map[string]any{"ImpersonatedIdentity": value}))

@@ -35,7 +35,7 @@ func (k externalKey) Sign(r io.Reader, digest []byte, o crypto.SignerOpts) ([]by
 	return k.key.Sign(r, digest, o)
 }
 
-func (w *world) useExternalKey(log *audit.Log, before func()) {
+func (w *endpoint) useExternalKey(log *audit.Log, before func()) {
 	w.issuer.Store(must(ca.NewIssuer(ca.IssuerConfig{
 		Domain: td, Key: externalKey{w.made.IssuerKey, before}, Chain: []*x509.Certificate{w.made.Issuer},
 		Bundle: w.issuer.Load().Bundle(), LogID: ca.MinLogID + 1, Log: log,
@@ -57,11 +57,11 @@ func reasons(resp *chanceryv1.IssueResponse) (all []string) {
 	return all
 }
 
-func oneSlot(_ *world, c *csr.Config) { c.Admission.MaxInFlight = 1 }
+func oneSlot(_ *endpoint, c *csr.Config) { c.Admission.MaxInFlight = 1 }
 
 func TestInvariant10ABatchIsSyncedOnceBeforeItsFirstSignature(t *testing.T) {
 	const n = 100
-	w := newWorld(t, oneSlot)
+	w := newEndpoint(t, oneSlot)
 	log := must(audit.Open(t.TempDir() + "/audit.jsonl"))
 	defer log.Close()
 	var commits, intents atomic.Int32
@@ -85,10 +85,10 @@ func TestInvariant10ABatchIsSyncedOnceBeforeItsFirstSignature(t *testing.T) {
 }
 
 func TestAnExternalKeySignsABatchConcurrently(t *testing.T) {
-	w := newWorld(t)
+	w := newEndpoint(t)
 	var together sync.WaitGroup
 	together.Add(8)
-	w.useExternalKey(w.log, func() { together.Done(); together.Wait() })
+	w.useExternalKey(w.made.Log, func() { together.Done(); together.Wait() })
 	if got := reasons(must(w.native(bearer(token(claims{})), renewals(8)...))); !slices.Equal(got, make([]string, 8)) {
 		t.Errorf("got %q", got)
 	}
@@ -96,8 +96,8 @@ func TestAnExternalKeySignsABatchConcurrently(t *testing.T) {
 
 func TestD16RevokedAfterTheIntentsOfItsBatch(t *testing.T) {
 	var r revoking
-	w := newWorld(t, oneSlot, r.in)
-	w.useExternalKey(w.log, func() { r.set.Store(revocation.NewSet([]string{webURI}, nil, true)) })
+	w := newEndpoint(t, oneSlot, r.in)
+	w.useExternalKey(w.made.Log, func() { r.set.Store(revocation.NewSet([]string{webURI}, nil, true)) })
 	got := reasons(must(w.native(bearer(token(claims{})), renewals(3)...)))
 	if want := []string{"", csr.ReasonRevoked, csr.ReasonRevoked}; !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
@@ -108,10 +108,10 @@ func TestD16RevokedAfterTheIntentsOfItsBatch(t *testing.T) {
 }
 
 func TestD19ANewPodOvertakesABatchThatHoldsTheOnlySlot(t *testing.T) {
-	w := newWorld(t, oneSlot, func(_ *world, c *csr.Config) { c.Admission.MaxWait = time.Minute })
+	w := newEndpoint(t, oneSlot, func(_ *endpoint, c *csr.Config) { c.Admission.MaxWait = time.Minute })
 	var started atomic.Bool
 	var pod sync.WaitGroup
-	w.useExternalKey(w.log, func() {
+	w.useExternalKey(w.made.Log, func() {
 		if started.Swap(true) {
 			return
 		}
@@ -137,7 +137,7 @@ func TestD19ANewPodOvertakesABatchThatHoldsTheOnlySlot(t *testing.T) {
 // for half a second.
 func TestABusyAnswerToAReissueHasNoHintAndSparesNewPods(t *testing.T) {
 	hub := hub.New(hub.Config{})
-	w := newWorld(t, func(_ *world, c *csr.Config) {
+	w := newEndpoint(t, func(_ *endpoint, c *csr.Config) {
 		c.Agents = hub
 		c.Admission.Global = admission.Rate{PerSecond: 1e-3, Burst: 4}
 	})
@@ -166,10 +166,10 @@ func TestABusyAnswerToAReissueHasNoHintAndSparesNewPods(t *testing.T) {
 }
 
 func TestABatchBeginsNoFurtherRequestAfterItsCallerHasLeft(t *testing.T) {
-	w := newIdleWorld(t, oneSlot)
+	w := newIdleEndpoint(t, oneSlot)
 	ctx, cancel := context.WithCancel(incoming(t, bearer(token(claims{}))))
 	defer cancel()
-	w.useExternalKey(w.log, cancel)
+	w.useExternalKey(w.made.Log, cancel)
 	response := must(w.service.Issue(ctx, &chanceryv1.IssueRequest{Requests: renewals(2)}))
 	if got, want := reasons(response.(*chanceryv1.IssueResponse)), []string{"", csr.ReasonBusy}; !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)

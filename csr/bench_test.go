@@ -19,17 +19,17 @@ import (
 func BenchmarkIssue(b *testing.B) {
 	for _, tc := range []struct {
 		name string
-		call func(*world) (call, *istio.IstioCertificateRequest)
+		call func(*endpoint) (call, *istio.IstioCertificateRequest)
 	}{
-		{"token", func(*world) (call, *istio.IstioCertificateRequest) { return bearer(token(claims{})), ask("") }},
-		{"refused", func(*world) (call, *istio.IstioCertificateRequest) {
+		{"token", func(*endpoint) (call, *istio.IstioCertificateRequest) { return bearer(token(claims{})), ask("") }},
+		{"refused", func(*endpoint) (call, *istio.IstioCertificateRequest) {
 			r := ask("")
 			r.Csr = toPEM(newCSR(newKey(), dbURI))
 			return bearer(token(claims{})), r
 		}},
 	} {
 		b.Run(tc.name, func(b *testing.B) {
-			w := newWorld(b)
+			w := newEndpoint(b)
 			c, r := tc.call(w)
 			ctx := peer.NewContext(b.Context(), &peer.Peer{Addr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1), Port: 1}})
 			ctx = metadata.NewIncomingContext(ctx, metadata.Pairs(c.headers...))
@@ -54,7 +54,7 @@ func BenchmarkIssue(b *testing.B) {
 func BenchmarkIssueNative(b *testing.B) {
 	for _, signed := range []bool{false, true} {
 		b.Run(fmt.Sprintf("signed=%v", signed), func(b *testing.B) {
-			w := newWorld(b, func(w *world, c *csr.Config) {
+			w := newEndpoint(b, func(w *endpoint, c *csr.Config) {
 				if signed {
 					c.Bundles = new(signing).of(w)
 				}

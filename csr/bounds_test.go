@@ -19,7 +19,7 @@ import (
 // TestBoundsOfAConnection checks that the server announces its connection limits in its first HTTP/2 frame (RFC 9113,
 // section 6.5).
 func TestBoundsOfAConnection(t *testing.T) {
-	w := newWorld(t)
+	w := newEndpoint(t)
 	conn, err := tls.Dial("tcp", w.addr, &tls.Config{InsecureSkipVerify: true, NextProtos: []string{"h2"}}) // only its settings are of interest
 	if err != nil {
 		t.Fatal(err)
@@ -55,7 +55,7 @@ func TestBoundsOfAConnection(t *testing.T) {
 // An Istio proxy keeps an idle connection between renewals, and a Linkerd proxy one to each replica that it has not
 // called. The flood comes from their address.
 func TestAuthenticatedConnectionsOutlastAFlood(t *testing.T) {
-	w := newWorld(t)
+	w := newEndpoint(t)
 	sidecar := w.dial(nil)
 	must(istio.NewIstioCertificateServiceClient(sidecar).CreateCertificate(w.context(bearer(token(claims{}))), ask("")))
 	anonymous := w.dial(nil)

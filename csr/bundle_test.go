@@ -37,7 +37,7 @@ func bundleSigner(n byte) *trust.BundleSigner {
 
 var errNoBundleKey = errors.New("unsealing /var/lib/chancery/secret.db")
 
-func (s *signing) of(w *world) *csr.Bundles {
+func (s *signing) of(w *endpoint) *csr.Bundles {
 	s.signer.Store(bundleSigner(1))
 	s.own = w.issuer.Load().Bundle()
 	return csr.NewBundles(s)
@@ -62,7 +62,7 @@ func (s *signing) Signer() (*trust.BundleSigner, error) {
 
 func (*signing) KeyHistory() []byte { return nil }
 
-func (s *signing) in(w *world, c *csr.Config) { c.Bundles = s.of(w) }
+func (s *signing) in(w *endpoint, c *csr.Config) { c.Bundles = s.of(w) }
 
 // read verifies a signed bundle against the pinned key, as an agent does, and decodes it.
 func read(t testing.TB, m *chanceryv1.SignedBundle, pinned ed25519.PublicKey) *chanceryv1.Bundle {
@@ -80,7 +80,7 @@ func read(t testing.TB, m *chanceryv1.SignedBundle, pinned ed25519.PublicKey) *c
 // GetBundle needs no credential, and works while issuance is down. A refused caller learns no internal reason.
 func TestD6GetBundleIsForAnybody(t *testing.T) {
 	var s signing
-	w := newWorld(t, s.in)
+	w := newEndpoint(t, s.in)
 	pinned := s.signer.Load().Public()
 	get := func() (*chanceryv1.SignedBundle, error) {
 		return chanceryv1.NewIssuanceClient(w.dial(nil)).GetBundle(w.context(call{}), &chanceryv1.GetBundleRequest{})
@@ -107,7 +107,7 @@ func TestD6GetBundleIsForAnybody(t *testing.T) {
 	if n := w.metric("chancery_csr_denials_not_logged_total"); n != 0 || len(w.records(audit.Denied)) != 0 {
 		t.Errorf("strangers fill the audit log: %v", w.records(audit.Denied))
 	}
-	without := newWorld(t)
+	without := newEndpoint(t)
 	if _, err := chanceryv1.NewIssuanceClient(without.dial(nil)).GetBundle(t.Context(), &chanceryv1.GetBundleRequest{}); status.Code(err) != codes.Unavailable {
 		t.Errorf("a server that signs nothing: %v", err)
 	}
@@ -117,7 +117,7 @@ func TestD6GetBundleIsForAnybody(t *testing.T) {
 // certificates, and that issuance continues without one if the bundle key is unavailable.
 func TestD6AnswersCarryTheSignedBundle(t *testing.T) {
 	var s signing
-	w := newWorld(t, s.in)
+	w := newEndpoint(t, s.in)
 	pinned := s.signer.Load().Public()
 	s.bundle.Store(must(trust.NewBundle(td, 7, []*x509.Certificate{w.made.Root}))) // newer than the issuer's
 	for range 2 {
@@ -145,7 +145,7 @@ func TestBoundOfOpenMethods(t *testing.T) {
 		begun <- struct{}{}
 		<-held
 	}}
-	w := newWorld(t, s.in)
+	w := newEndpoint(t, s.in)
 	conn := w.dial(nil)
 	done := make(chan error, csr.MaxPublicCalls)
 	for range csr.MaxPublicCalls {
@@ -190,19 +190,19 @@ func TestBoundOfOpenMethods(t *testing.T) {
 }
 
 // second creates another root. It also returns a function that builds an issuer under that root with a given bundle.
-func (w *world) second() (root *x509.Certificate, issuer func(generation uint64, roots ...*x509.Certificate) *ca.Issuer) {
+func (w *endpoint) second() (root *x509.Certificate, issuer func(generation uint64, roots ...*x509.Certificate) *ca.Issuer) {
 	w.t.Helper()
-	made := must(ca.Create(w.t.Context(), ca.CreateConfig{Domain: td, LogID: ca.MinLogID + 1, Log: w.log}))
+	made := must(ca.Create(w.t.Context(), ca.CreateConfig{Domain: td, LogID: ca.MinLogID + 1, Log: w.made.Log}))
 	return made.Root, func(generation uint64, roots ...*x509.Certificate) *ca.Issuer {
 		bundle := must(trust.NewBundle(td, generation, roots))
-		return must(ca.NewIssuer(ca.IssuerConfig{Domain: td, Key: made.IssuerKey, Chain: []*x509.Certificate{made.Issuer}, Bundle: bundle, LogID: ca.MinLogID + 1, Log: w.log}))
+		return must(ca.NewIssuer(ca.IssuerConfig{Domain: td, Key: made.IssuerKey, Chain: []*x509.Certificate{made.Issuer}, Bundle: bundle, LogID: ca.MinLogID + 1, Log: w.made.Log}))
 	}
 }
 
 // Client certificates are verified against the current roots, on the same connection and without a restart. A
 // certificate under a removed root cannot be renewed.
 func TestInvariant6ClientsFollowTheBundle(t *testing.T) {
-	w := newWorld(t, withPods)
+	w := newEndpoint(t, withPods)
 	root1 := w.made.Root
 	first := w.issuer.Load()
 	root2, issuer2 := w.second()
@@ -222,7 +222,7 @@ func TestInvariant6ClientsFollowTheBundle(t *testing.T) {
 		old, next bool
 	}{
 		{"before the second root", first, true, false},
-		{"both, signed under the first", w.newIssuer(w.log, 2, root1, root2), true, true},
+		{"both, signed under the first", w.made.NewIssuer(2, root1, root2), true, true},
 		{"both, signed under the second", issuer2(2, root1, root2), true, true},
 		{"the first has retired", issuer2(3, root2), false, true},
 	} {
@@ -261,7 +261,7 @@ func (x *taints) set(certs ...*x509.Certificate) {
 	x.keys.Store(&keys)
 }
 
-func (x *taints) in(_ *world, c *csr.Config) {
+func (x *taints) in(_ *endpoint, c *csr.Config) {
 	x.set()
 	distributor(c).OnTainted = func(cert *x509.Certificate) bool {
 		for _, k := range *x.keys.Load() {
@@ -277,7 +277,7 @@ func (x *taints) in(_ *world, c *csr.Config) {
 // token is still accepted, with or without it.
 func TestD16TaintedIssuer(t *testing.T) {
 	var x taints
-	w := newWorld(t, withPods, x.in)
+	w := newEndpoint(t, withPods, x.in)
 	root1 := w.made.Root
 	issuer1 := w.made.Issuer
 	root2, issuer2 := w.second()
@@ -324,7 +324,7 @@ func TestD16TaintedIssuer(t *testing.T) {
 // that arrives after authentication refuses the request.
 func TestD16TaintWhileARequestWaits(t *testing.T) {
 	var asked atomic.Int32
-	w := newWorld(t, withPods, func(_ *world, c *csr.Config) {
+	w := newEndpoint(t, withPods, func(_ *endpoint, c *csr.Config) {
 		distributor(c).OnTainted = func(*x509.Certificate) bool { return asked.Add(1) > 2 } // authentication makes two calls: issuer and root
 	})
 	resp, err := w.native(shows(w.svid(webURI, freshPod("uid-web"))), askNative(""))
@@ -337,7 +337,7 @@ func TestD16TaintWhileARequestWaits(t *testing.T) {
 // after the request was accepted, as when the server learns of a taint.
 func TestD4NothingIsSignedForWhoWaits(t *testing.T) {
 	var calls atomic.Int32
-	w := newWorld(t, func(w *world, c *csr.Config) {
+	w := newEndpoint(t, func(w *endpoint, c *csr.Config) {
 		issuer := standIn(c).Issuer
 		standIn(c).Issuer = func() (*ca.Issuer, error) {
 			if calls.Add(1) > 1 {

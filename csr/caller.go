@@ -49,7 +49,7 @@ func PodHash(cluster, uid string) []byte {
 }
 
 // Cluster verifies the service-account tokens of one Kubernetes cluster, or of a compatible issuer. All methods are
-// safe for concurrent use and return errors of type *Denial. Cluster in csr/podauth/cluster.go implements it.
+// safe for concurrent use and return errors of type *Denial. *podauth.Cluster implements it.
 type Cluster interface {
 	// Authenticate verifies a bearer token and, if pods are watched, that its pod is live. It does not set the ID,
 	// Method and Cluster of the result.

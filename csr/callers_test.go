@@ -17,7 +17,7 @@ import (
 )
 
 func TestAClusterWithItsOwnCAGetsNoSVIDs(t *testing.T) {
-	w := newWorld(t, func(w *world, c *csr.Config) {
+	w := newEndpoint(t, func(w *endpoint, c *csr.Config) {
 		c.Clusters["Kubernetes"] = csr.ClusterConfig{Cluster: w.pods, DownstreamAccount: "foo/web"}
 	})
 	web, db := bearer(token(claims{uid: "uid-web"})), bearer(token(claims{account: "db", uid: "uid-db"}))
@@ -39,7 +39,7 @@ func TestAClusterWithItsOwnCAGetsNoSVIDs(t *testing.T) {
 
 func TestAnSVIDOfAnotherCAUnderTheRootRenewsNothing(t *testing.T) {
 	for own, want := range map[bool]string{true: webURI, false: csr.ReasonSVID} {
-		w := newWorld(t, withPods, func(_ *world, c *csr.Config) {
+		w := newEndpoint(t, withPods, func(_ *endpoint, c *csr.Config) {
 			distributor(c).ForeignIssuer = !own
 		})
 		if got := w.issuedOrReason(shows(w.svid(webURI, freshPod("uid-web"))), "", "", ""); got != want {
@@ -50,7 +50,7 @@ func TestAnSVIDOfAnotherCAUnderTheRootRenewsNothing(t *testing.T) {
 
 // A final denial would keep the caller from trying another replica.
 func TestAReplicaWithAWrongClockJudgesNoToken(t *testing.T) {
-	w := newWorld(t, withNodeAgents, func(_ *world, c *csr.Config) {
+	w := newEndpoint(t, withNodeAgents, func(_ *endpoint, c *csr.Config) {
 		standIn(c).Issuer = func() (*ca.Issuer, error) { return nil, clock.ErrWrong }
 	})
 	service := w.service.NodeStream("wds", "test.Nodes", "Watch", closeAtOnce)
@@ -65,7 +65,7 @@ func (evictedHost) Authenticate(context.Context, string) (csr.Caller, error) {
 }
 
 func TestAMachineNeedsAValidToken(t *testing.T) {
-	w := newWorld(t, withRegisteredHost, func(_ *world, c *csr.Config) { c.Machines = evictedHost{} })
+	w := newEndpoint(t, withRegisteredHost, func(_ *endpoint, c *csr.Config) { c.Machines = evictedHost{} })
 	for want, c := range map[string]call{
 		csr.ReasonMachineUnknown: asHost,
 		csr.ReasonNoCredential:   shows(w.svid(webURI, nil), "clusterid", csr.MachineCluster),
@@ -77,7 +77,7 @@ func TestAMachineNeedsAValidToken(t *testing.T) {
 }
 
 func TestARefusedEnrollmentGetsItsReason(t *testing.T) {
-	service := newWorld(t).service.EnrollmentService(func(context.Context, *csr.EnrollCall) (proto.Message, *csr.Denial) {
+	service := newEndpoint(t).service.EnrollmentService(func(context.Context, *csr.EnrollCall) (proto.Message, *csr.Denial) {
 		return nil, &csr.Denial{Code: codes.Unauthenticated, Reason: csr.ReasonJoinToken}
 	})
 	wantReason(t, serveStream(t.Context(), service), csr.ReasonJoinToken)
@@ -86,7 +86,7 @@ func TestARefusedEnrollmentGetsItsReason(t *testing.T) {
 func TestNoTrialCertificateWithoutASuccessor(t *testing.T) {
 	request := askNative("")
 	request.Trial = true
-	got := must(newWorld(t).native(bearer(token(claims{})), request)).GetResults()[0]
+	got := must(newEndpoint(t).native(bearer(token(claims{})), request)).GetResults()[0]
 	if got.GetRefusal().GetReason() != "NO_TRIAL" {
 		t.Errorf("got %v", got)
 	}
@@ -125,10 +125,10 @@ func TestInvariant2DNSNamesAreCheckedForEachCertificate(t *testing.T) {
 		{asHost, "web.example.org", csr.ReasonNameNotAllowed, nil},
 		{bearer(token(claims{uid: "uid-web"})), "", csr.ReasonNamesUnavailable, namedHost{}},
 	} {
-		w := newIdleWorld(t, withPods, withRegisteredHost, func(w *world, config *csr.Config) {
+		w := newIdleEndpoint(t, withPods, withRegisteredHost, func(w *endpoint, config *csr.Config) {
 			config.Registrations, config.Names = namedHost{name: c.name}, c.names
 			w.made.IssuerKey, w.made.Issuer = issuer.Key, issuer.Cert
-			w.issuer.Store(w.newIssuer(w.log, 1, root.Cert))
+			w.issuer.Store(w.made.NewIssuer(1, root.Cert))
 		})
 		got := w.service.IssueAfter(incoming(t, c.call), askNative(""), func() {}).GetResults()[0]
 		if got.GetRefusal().GetReason() != c.want || (got.GetCertificate() != nil) != (c.want == "") {

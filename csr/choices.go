@@ -47,7 +47,9 @@ func (a *authorizer) addChoices(ctx context.Context, c caller, r certRequest, g 
 }
 
 // podChoices returns the annotations of the pod that a grant is bound to, if any.
-func (a *authorizer) podChoices(ctx context.Context, c caller, r certRequest, g *grant) (names.PodAnnotations, *Denial) {
+func (a *authorizer) podChoices(
+	ctx context.Context, c caller, r certRequest, g *grant,
+) (names.PodAnnotations, *Denial) {
 	ofPod := c.Machine == "" && g.att != nil && len(g.att.PodHash) > 0
 	cluster, knows := a.clusters[c.Cluster].Cluster.(choosingCluster)
 	if !ofPod || !knows || r.linkerd != nil {

@@ -42,7 +42,7 @@ func TestAnAgentIsAskedForTheChosenKeyTypeOrOneThatTheProfileAccepts(t *testing.
 		{nil, ca.MLDSA65, ca.P384, ca.MLDSA65, current, csr.ReasonKeyType, "p384"},
 		{[]string{"p384"}, ca.MLDSA65, "", ca.P384, current, csr.ReasonKeyType, "mldsa65"},
 	} {
-		w := newWorld(t, withRegisteredHost, func(_ *world, c *csr.Config) {
+		w := newEndpoint(t, withRegisteredHost, func(_ *endpoint, c *csr.Config) {
 			c.Profile = must(ca.NewProfile("workload", ca.ProfileConfig{KeyTypes: tc.profile}))
 			c.Registrations = choosingHost{keyType: tc.chosen}
 			c.DerivesNames = func() bool { return true }

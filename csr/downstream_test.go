@@ -33,6 +33,7 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
+	"github.com/chancery-project/chancery/ca/catest"
 	"github.com/chancery-project/chancery/ca/parent"
 	"github.com/chancery-project/chancery/ca/revocation"
 	"github.com/chancery-project/chancery/csr"
@@ -49,33 +50,27 @@ var (
 	tokenKey  = must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))
 )
 
-// issuersWorld is a real server that signs issuers for two downstream servers.
-type issuersWorld struct {
+// issuersEndpoint is a real server that signs issuers for two downstream servers.
+type issuersEndpoint struct {
 	t       *testing.T
-	made    *ca.Created
+	made    *catest.Signer
 	root    *ca.Issuer
 	issuer  *ca.Issuer
 	roots   *trust.Bundle
-	log     *audit.Log
-	logPath string
 	addr    string
 	fails   error // returned by signing, if not nil
 	revoked atomic.Pointer[revocation.Set]
 }
 
-func issuersNewWorld(t *testing.T) *issuersWorld {
+func newIssuersEndpoint(t *testing.T) *issuersEndpoint {
 	t.Helper()
 	dir := t.TempDir()
-	w := &issuersWorld{t: t, logPath: filepath.Join(dir, "audit.jsonl")}
-	w.log = must(audit.Open(w.logPath))
-	t.Cleanup(func() { w.log.Close() })
-	w.made = must(ca.Create(t.Context(), ca.CreateConfig{Domain: issuersTd, LogID: ca.MinLogID + 1, Log: w.log}))
-	w.roots = must(trust.NewBundle(issuersTd, 1, []*x509.Certificate{w.made.Root}))
-	newIssuer := func(key crypto.Signer, cert *x509.Certificate) *ca.Issuer {
-		return must(ca.NewIssuer(ca.IssuerConfig{Domain: issuersTd, Key: key, Chain: []*x509.Certificate{cert}, Bundle: w.roots, LogID: ca.MinLogID + 1, Log: w.log}))
-	}
-	w.root = newIssuer(w.made.RootKey, w.made.Root)
-	w.issuer = newIssuer(w.made.IssuerKey, w.made.Issuer)
+	w := &issuersEndpoint{t: t, made: catest.NewSigner(t, issuersTd)}
+	w.issuer = w.made.NewIssuer(1)
+	w.roots = w.issuer.Bundle()
+	w.root = must(ca.NewIssuer(ca.IssuerConfig{
+		Domain: issuersTd, Key: w.made.RootKey, Chain: []*x509.Certificate{w.made.Root}, Bundle: w.roots, LogID: ca.MinLogID + 1, Log: w.made.Log,
+	}))
 	jwks := filepath.Join(dir, "jwks.json")
 	data := must(json.Marshal(jose.JSONWebKeySet{Keys: []jose.JSONWebKey{{KeyID: "k", Key: tokenKey.Public(), Use: "sig"}}}))
 	if err := os.WriteFile(jwks, data, 0o600); err != nil {
@@ -85,9 +80,9 @@ func issuersNewWorld(t *testing.T) *issuersWorld {
 	service := must(csr.NewService(csr.Config{
 		Distributor: &csrtest.Distributor{OnRevoked: w.revoked.Load},
 		Authority:   &csrtest.Authority{Domain: issuersTd, Issuer: func() (*ca.Issuer, error) { return w.issuer, nil }},
-		Profile:     must(ca.NewProfile("workload", ca.ProfileConfig{})),
+		Profile:     w.made.Profile,
 		Clusters:    map[string]csr.ClusterConfig{"Kubernetes": {Cluster: outageTokens{cluster}}},
-		Log:         w.log, Sampler: &ca.Sampler{}, Logger: slog.New(slog.DiscardHandler), Metrics: csr.NewMetrics(prometheus.NewRegistry()),
+		Log:         w.made.Log, Sampler: &ca.Sampler{}, Logger: slog.New(slog.DiscardHandler), Metrics: csr.NewMetrics(prometheus.NewRegistry()),
 	}))
 	own := w.identity(trust.SystemID(issuersTd, "server"), ca.ServerProfile())
 	desc := csr.DownstreamService(service, csr.DownstreamConfig{Domain: issuersTd, Signer: w, Grants: map[trust.ID]csr.DownstreamGrant{
@@ -108,9 +103,9 @@ func issuersNewWorld(t *testing.T) *issuersWorld {
 	return w
 }
 
-func (w *issuersWorld) DomainOf(string) (trust.Domain, error) { return issuersTd, nil }
+func (w *issuersEndpoint) DomainOf(string) (trust.Domain, error) { return issuersTd, nil }
 
-func (w *issuersWorld) SignIssuer(ctx context.Context, _ string, pub crypto.PublicKey, terms ca.IssuerTerms, who audit.Requester) ([]*x509.Certificate, error) {
+func (w *issuersEndpoint) SignIssuer(ctx context.Context, _ string, pub crypto.PublicKey, terms ca.IssuerTerms, who audit.Requester) ([]*x509.Certificate, error) {
 	if w.fails != nil {
 		return nil, w.fails
 	}
@@ -118,14 +113,12 @@ func (w *issuersWorld) SignIssuer(ctx context.Context, _ string, pub crypto.Publ
 	return []*x509.Certificate{cert}, err
 }
 
-func (w *issuersWorld) identity(id trust.ID, p *ca.Profile) *trust.Identity {
-	key := must(ca.GenerateKey(ca.P256))
-	r := ca.Request{ID: id, PublicKey: key.Public()}
+func (w *issuersEndpoint) identity(id trust.ID, p *ca.Profile) *trust.Identity {
+	r := ca.Request{ID: id}
 	if !id.Reserved() {
 		r.Attestation = &ca.Attestation{Cluster: "Kubernetes", Time: time.Now()}
 	}
-	made := must(w.issuer.Issue(w.t.Context(), must(w.issuer.Prepare(p, r))))
-	return must(trust.NewIdentity(id, []*x509.Certificate{must(x509.ParseCertificate(made.DER)), w.made.Issuer}, key, w.roots, time.Now()))
+	return catest.Identity(w.t, w.issuer, p, r)
 }
 
 func issuersToken(id trust.ID) string {
@@ -141,7 +134,7 @@ func issuersToken(id trust.ID) string {
 }
 
 // call sends a request with a token, and with own as the client certificate if that is not nil.
-func (w *issuersWorld) call(token string, own *trust.Identity, r *chanceryv1.SignIssuerRequest) ([]*x509.Certificate, error) {
+func (w *issuersEndpoint) call(token string, own *trust.Identity, r *chanceryv1.SignIssuerRequest) ([]*x509.Certificate, error) {
 	tls := trust.ClientTLS(trust.SystemID(issuersTd, "server"), trust.Only(w.roots), func() *trust.Identity { return own })
 	conn := must(grpc.NewClient(w.addr, grpc.WithTransportCredentials(credentials.NewTLS(tls))))
 	defer conn.Close()
@@ -172,7 +165,7 @@ func (o outageTokens) Authenticate(ctx context.Context, token string) (csr.Calle
 
 func TestD20NoIssuerForAnExpiredToken(t *testing.T) {
 	request := &chanceryv1.SignIssuerRequest{Csr: issuersNewCSR(must(ca.GenerateKey(ca.P256)))}
-	_, err := issuersNewWorld(t).call("expired."+issuersToken(east), nil, request)
+	_, err := newIssuersEndpoint(t).call("expired."+issuersToken(east), nil, request)
 	if reasonOf(err) != csr.ReasonTokenExpired {
 		t.Errorf("got %v", err)
 	}
@@ -191,7 +184,7 @@ func reasonOf(err error) string {
 
 // A listed caller gets an issuer that passes all downstream checks and has the configured terms, whatever it requests.
 func TestD20ListedCallersGetWhatTheirGrantSays(t *testing.T) {
-	w := issuersNewWorld(t)
+	w := newIssuersEndpoint(t)
 	key := must(ca.GenerateKey(ca.P256))
 	for _, c := range []struct {
 		who      trust.ID
@@ -214,7 +207,7 @@ func TestD20ListedCallersGetWhatTheirGrantSays(t *testing.T) {
 			t.Errorf("%s, %s: lives %s, path length %d", c.who, c.asked, lifetime, chain[0].MaxPathLen)
 		}
 	}
-	log := string(must(os.ReadFile(w.logPath)))
+	log := string(must(os.ReadFile(w.made.AuditFile)))
 	if !strings.Contains(log, `"spiffe_id":"spiffe://cluster.local/ns/chancery/sa/east"`) || !strings.Contains(log, "JTI=j-east") {
 		t.Errorf("the audit log does not tell who asked:\n%s", log)
 	}
@@ -222,7 +215,7 @@ func TestD20ListedCallersGetWhatTheirGrantSays(t *testing.T) {
 
 // By default no caller gets an issuer, with a workload's token, a certificate or no credential, and nothing is signed.
 func TestNobodyElseGetsAnIssuer(t *testing.T) {
-	w := issuersNewWorld(t)
+	w := newIssuersEndpoint(t)
 	profile := must(ca.NewProfile("workload", ca.ProfileConfig{}))
 	request := issuersNewCSR(must(ca.GenerateKey(ca.P256)))
 	svid := w.identity(east, profile)
@@ -230,7 +223,7 @@ func TestNobodyElseGetsAnIssuer(t *testing.T) {
 	good := issuersToken(east)
 	bad := issuersToken(web)
 	forged := good[:strings.LastIndex(good, ".")] + bad[strings.LastIndex(bad, "."):]
-	intents := func() int { return strings.Count(string(must(os.ReadFile(w.logPath))), `"event":"intent"`) }
+	intents := func() int { return strings.Count(string(must(os.ReadFile(w.made.AuditFile))), `"event":"intent"`) }
 	before := intents()
 	for name, c := range map[string]struct {
 		token  string
@@ -258,15 +251,15 @@ func TestNobodyElseGetsAnIssuer(t *testing.T) {
 	if after := intents(); after != before {
 		t.Errorf("%d certificates were signed", after-before)
 	}
-	w.log.Close() // flushes pending records
-	if log := string(must(os.ReadFile(w.logPath))); strings.Count(log, `"event":"denied"`) < 8 {
+	w.made.Log.Close() // flushes pending records
+	if log := string(must(os.ReadFile(w.made.AuditFile))); strings.Count(log, `"event":"denied"`) < 8 {
 		t.Error("not every refusal is in the audit log")
 	}
 }
 
 // A listed identity that is revoked gets no issuer until it is restored, though its token is good.
 func TestRevokedServerGetsNoIssuer(t *testing.T) {
-	w := issuersNewWorld(t)
+	w := newIssuersEndpoint(t)
 	r := &chanceryv1.SignIssuerRequest{Csr: issuersNewCSR(must(ca.GenerateKey(ca.P256)))}
 	w.revoked.Store(revocation.NewSet([]string{east.String()}, nil, true))
 	if _, err := w.call(issuersToken(east), nil, r); status.Code(err) != codes.PermissionDenied || reasonOf(err) != csr.ReasonRevoked {
@@ -280,7 +273,7 @@ func TestRevokedServerGetsNoIssuer(t *testing.T) {
 
 // Only the key of a CSR is used, and it needs proof of possession. Names other than the trust domain's URI are refused.
 func TestInvariant2OfACSROnlyTheKeyCounts(t *testing.T) {
-	w := issuersNewWorld(t)
+	w := newIssuersEndpoint(t)
 	key := must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))
 	request := func(template x509.CertificateRequest) []byte {
 		return must(x509.CreateCertificateRequest(rand.Reader, &template, key))
@@ -319,7 +312,7 @@ var smallKeyCSR = must(x509.CreateCertificateRequest(rand.Reader, &x509.Certific
 
 // Failures of the signing server are reported as server errors, without details.
 func TestFaultsOfTheSigner(t *testing.T) {
-	w := issuersNewWorld(t)
+	w := newIssuersEndpoint(t)
 	r := &chanceryv1.SignIssuerRequest{Csr: issuersNewCSR(must(ca.GenerateKey(ca.P256)))}
 	for _, c := range []struct {
 		err  error
@@ -336,7 +329,7 @@ func TestFaultsOfTheSigner(t *testing.T) {
 		}
 	}
 	w.fails = nil
-	w.log.Close() // nothing may be signed without an audit log
+	w.made.Log.Close() // nothing may be signed without an audit log
 	if _, err := w.call(issuersToken(east), nil, r); status.Code(err) != codes.Unavailable {
 		t.Errorf("without an audit log: %v", err)
 	}

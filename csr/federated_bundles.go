@@ -45,7 +45,8 @@ func (f *FederatedBundles) Signed(domain trust.Domain, version uint64, bundles [
 		return strings.Compare(a.Domain().String(), b.Domain().String())
 	})
 	same := slices.EqualFunc(sorted, f.bundles, sameGenerationAndRoots)
-	if f.message != nil && same && domain == f.domain && by == f.by && version <= f.checkedVersion+1 { // no version was skipped
+	skipped := version > f.checkedVersion+1
+	if f.message != nil && same && domain == f.domain && by == f.by && !skipped {
 		f.checkedVersion = max(f.checkedVersion, version)
 		return f.message, nil
 	}

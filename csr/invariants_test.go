@@ -36,7 +36,7 @@ func (k *countingKey) Sign(r io.Reader, digest []byte, o crypto.SignerOpts) ([]b
 }
 
 func TestInvariant10NothingIsSignedIfTheLogCannotBeWritten(t *testing.T) {
-	w := newWorld(t)
+	w := newEndpoint(t)
 	full := must(audit.Open("/dev/full"))
 	defer full.Close()
 	key := &countingKey{Signer: w.made.IssuerKey}
@@ -69,14 +69,14 @@ func TestInvariant10NothingIsSignedIfTheLogCannotBeWritten(t *testing.T) {
 		t.Errorf("the server's log does not say why:\n%s", w.output)
 	}
 
-	use(w.log) // the disk has room again
+	use(w.made.Log) // the disk has room again
 	if _, err := w.istio(good, ask("")); err != nil || key.n.Load() != 1 {
 		t.Errorf("after that: %v, %d signatures", err, key.n.Load())
 	}
 }
 
 func TestInvariant2KeyOnlyFromTheCSR(t *testing.T) {
-	w := newWorld(t)
+	w := newEndpoint(t)
 	key := newKey()
 	r := ask("")
 	r.Csr = toPEM(newCSR(key, webURI))
@@ -93,13 +93,13 @@ func TestInvariant2KeyOnlyFromTheCSR(t *testing.T) {
 
 // While the issuer changes constantly, each response's leaf, chain and roots belong to one issuer.
 func TestInvariant6LeafChainAndRootsAreOneSnapshot(t *testing.T) {
-	w := newWorld(t)
+	w := newEndpoint(t)
 	var issuers []*ca.Issuer
 	bySKI := map[string]*ca.Issuer{}
 	for i := range 3 {
-		made := must(ca.Create(t.Context(), ca.CreateConfig{Domain: td, LogID: ca.MinLogID + 1, Log: w.log}))
+		made := must(ca.Create(t.Context(), ca.CreateConfig{Domain: td, LogID: ca.MinLogID + 1, Log: w.made.Log}))
 		x := must(ca.NewIssuer(ca.IssuerConfig{
-			Domain: td, Key: made.IssuerKey, Chain: []*x509.Certificate{made.Issuer}, LogID: ca.MinLogID + 1, Log: w.log,
+			Domain: td, Key: made.IssuerKey, Chain: []*x509.Certificate{made.Issuer}, LogID: ca.MinLogID + 1, Log: w.made.Log,
 			// With the root of its own certificate gone, the server would close connections after a second.
 			Bundle: must(trust.NewBundle(td, uint64(i+1), []*x509.Certificate{made.Root, w.made.Root})),
 		}))
@@ -171,7 +171,7 @@ func wantSnapshot(t *testing.T, bySKI map[string]*ca.Issuer, leaf *x509.Certific
 
 // Anybody can cause refusals, so their number in the logs is bounded; the metrics count all.
 func TestRefusalsInTheLogsAreBounded(t *testing.T) {
-	w := newWorld(t)
+	w := newEndpoint(t)
 	conn := w.dial(nil)
 	const calls = 1500
 	var wg sync.WaitGroup
@@ -198,7 +198,7 @@ func TestRefusalsInTheLogsAreBounded(t *testing.T) {
 }
 
 func TestLongTextFromTheNetworkIsShortenedInTheLogs(t *testing.T) {
-	w := newWorld(t, withBroken("broken", func() error { return errors.New(strings.Repeat("long ", 1000)) }))
+	w := newEndpoint(t, withBroken("broken", func() error { return errors.New(strings.Repeat("long ", 1000)) }))
 	long := strings.Repeat("spiffe://", 50_000)
 	w.native(bearer(token(claims{}), "clusterid", "Kubernetes"), askNative(long))
 	r := ask("")
@@ -222,7 +222,7 @@ func TestLongTextFromTheNetworkIsShortenedInTheLogs(t *testing.T) {
 
 // No token appears in the audit log, the server log or a response, whatever is wrong with it.
 func TestTokensAreNowhere(t *testing.T) {
-	w := newWorld(t, withPods, withBroken("broken", func() error { return fmt.Errorf("no details") }),
+	w := newEndpoint(t, withPods, withBroken("broken", func() error { return fmt.Errorf("no details") }),
 		withBroken("panics", func() error { panic("bug") }))
 	tokens := map[string]string{
 		"good":          token(claims{uid: "uid-web"}),
@@ -255,9 +255,9 @@ func TestTokensAreNowhere(t *testing.T) {
 	if err := w.stop(); err != nil {
 		t.Fatal(err)
 	}
-	w.log.Close()
+	w.made.Log.Close()
 	for where, text := range map[string]string{
-		"answers": said.String(), "server log": w.output.String(), "audit log": string(must(os.ReadFile(w.logPath))),
+		"answers": said.String(), "server log": w.output.String(), "audit log": string(must(os.ReadFile(w.made.AuditFile))),
 	} {
 		if len(text) < 1000 {
 			t.Errorf("%s: only %d bytes; did the calls run?", where, len(text))

@@ -64,8 +64,8 @@ func (k *jwtKeys) Lifetime(audiences []string, _ time.Duration) time.Duration {
 	return 5 * time.Minute
 }
 
-// serveJWT moves the world to a server that also signs JWT-SVIDs.
-func (w *world) serveJWT() *jwtKeys {
+// serveJWT moves the endpoint to a server that also signs JWT-SVIDs.
+func (w *endpoint) serveJWT() *jwtKeys {
 	key := newKey()
 	k := &jwtKeys{bundle: jwtbundle.New(spiffeid.RequireTrustDomainFromString("cluster.local"))}
 	k.Signer = must(jose.NewSigner(
@@ -78,12 +78,12 @@ func (w *world) serveJWT() *jwtKeys {
 	return k
 }
 
-func (w *world) signJWT(c call, r *chanceryv1.SignJWTRequest) (*chanceryv1.SignJWTResponse, error) {
+func (w *endpoint) signJWT(c call, r *chanceryv1.SignJWTRequest) (*chanceryv1.SignJWTResponse, error) {
 	return chanceryv1.NewJWTIssuanceClient(w.dial(c.show)).SignJWT(w.context(c), r)
 }
 
 func TestSignJWT(t *testing.T) {
-	w := newWorld(t, withPods)
+	w := newEndpoint(t, withPods)
 	keys := w.serveJWT()
 	audiences := []string{"api", "quote\"\n"}
 	tokens := map[string]string{} // by jti
@@ -109,7 +109,7 @@ func TestSignJWT(t *testing.T) {
 	if len(records) != 2 || len(tokens) != 2 || w.metric("chancery_csr_request_seconds", "jwt", "ok") != 2 {
 		t.Fatalf("%d records of %d tokens, or a wrong count of requests", len(records), len(tokens))
 	}
-	logs := string(must(os.ReadFile(w.logPath))) + w.output.String()
+	logs := string(must(os.ReadFile(w.made.AuditFile))) + w.output.String()
 	for _, r := range records {
 		signed := tokens[r.TokenID]
 		if signed == "" || r.SPIFFEID != webURI || r.KeyID != "k1" || !slices.Equal(r.Audiences, audiences) ||
@@ -123,7 +123,7 @@ func TestSignJWT(t *testing.T) {
 }
 
 func TestAnAudiencesLifetimeIsLimitedByTheKeys(t *testing.T) {
-	w := newWorld(t, withPods)
+	w := newEndpoint(t, withPods)
 	keys := w.serveJWT()
 	for audience, want := range map[string]float64{"1m": 60, "1h": 300} {
 		resp := must(w.signJWT(bearer(token(claims{uid: "uid-web"})),
@@ -137,7 +137,7 @@ func TestAnAudiencesLifetimeIsLimitedByTheKeys(t *testing.T) {
 
 func TestSignJWTRefusals(t *testing.T) {
 	var r revoking
-	w := newWorld(t, withPods, r.in)
+	w := newEndpoint(t, withPods, r.in)
 	keys := w.serveJWT()
 	r.set.Store(revocation.NewSet([]string{dbURI}, nil, true))
 	web := bearer(token(claims{uid: "uid-web"}))
@@ -190,9 +190,9 @@ func TestSignJWTRefusals(t *testing.T) {
 }
 
 func TestInvariant10NoJWTWithoutAnAuditRecord(t *testing.T) {
-	w := newWorld(t)
+	w := newEndpoint(t)
 	keys := w.serveJWT()
-	w.log.Restrict(func(audit.Record) error { return errors.New("the disk is full") })
+	w.made.Log.Restrict(func(audit.Record) error { return errors.New("the disk is full") })
 	_, err := w.signJWT(bearer(token(claims{})), &chanceryv1.SignJWTRequest{Audiences: []string{"api"}})
 	wantStatus(t, err, codes.Unavailable, csr.ReasonNotReady, "")
 	_, err = w.service.MintJWT(t.Context(), keys, web, []string{"api"}, time.Minute)
@@ -218,7 +218,7 @@ func TestJWTSubjectFollowsTheMigration(t *testing.T) {
 }
 
 func TestD19JWTSVIDsCountAgainstTheRateLimit(t *testing.T) {
-	w := newWorld(t, func(_ *world, c *csr.Config) { c.Admission.PerIdentity = admission.Rate{PerSecond: 1e-4} })
+	w := newEndpoint(t, func(_ *endpoint, c *csr.Config) { c.Admission.PerIdentity = admission.Rate{PerSecond: 1e-4} })
 	w.serveJWT()
 	for _, want := range []string{"", csr.ReasonBusy} {
 		_, err := w.signJWT(bearer(token(claims{})), &chanceryv1.SignJWTRequest{Audiences: []string{"api"}})
@@ -228,7 +228,7 @@ func TestD19JWTSVIDsCountAgainstTheRateLimit(t *testing.T) {
 
 func TestNoJWTWithoutAnIssuer(t *testing.T) {
 	var lacksIssuer atomic.Bool
-	w := newWorld(t, func(_ *world, c *csr.Config) {
+	w := newEndpoint(t, func(_ *endpoint, c *csr.Config) {
 		working := standIn(c).Issuer
 		standIn(c).Issuer = func() (*ca.Issuer, error) {
 			if lacksIssuer.Load() {

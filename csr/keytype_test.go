@@ -21,8 +21,8 @@ import (
 	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
-// useMLDSA makes the world sign with an ML-DSA issuer of ML-DSA SVIDs, whose chain has n certificates.
-func (w *world) useMLDSA(kt ca.KeyType, n int) {
+// useMLDSA makes the endpoint sign with an ML-DSA issuer of ML-DSA SVIDs, whose chain has n certificates.
+func (w *endpoint) useMLDSA(kt ca.KeyType, n int) {
 	key := func(s *pkitest.Spec) { s.Key = must(ca.GenerateKey(kt)) }
 	issuer := pkitest.New(w.t, "root", nil, key)
 	bundle := must(trust.NewBundle(td, 2, []*x509.Certificate{w.made.Root, issuer.Cert}))
@@ -32,13 +32,13 @@ func (w *world) useMLDSA(kt ca.KeyType, n int) {
 		chain = slices.Insert(chain, 0, issuer.Cert)
 	}
 	w.issuer.Store(must(ca.NewIssuer(ca.IssuerConfig{
-		Domain: td, Key: issuer.Key, Chain: chain, Bundle: bundle, LogID: ca.MinLogID + 1, Log: w.log, SVIDKeyType: kt,
+		Domain: td, Key: issuer.Key, Chain: chain, Bundle: bundle, LogID: ca.MinLogID + 1, Log: w.made.Log, SVIDKeyType: kt,
 	})))
 }
 
 func TestTheIssuerDecidesTheKeyTypeOfClientsThatOfferAChoice(t *testing.T) {
 	all := []string{"p256", "mldsa65", "mldsa87"}
-	w := newWorld(t)
+	w := newEndpoint(t)
 	denials := 0
 	for _, tc := range []struct {
 		issuer, key  ca.KeyType
@@ -87,7 +87,7 @@ func TestTheIssuerDecidesTheKeyTypeOfClientsThatOfferAChoice(t *testing.T) {
 // The response is larger than gRPC's default limit.
 func TestAFullBatchOfTheLongestMLDSAChainsReachesTheAgent(t *testing.T) {
 	const n = 100
-	w := newWorld(t, func(_ *world, c *csr.Config) { c.Admission = admission.Config{} })
+	w := newEndpoint(t, func(_ *endpoint, c *csr.Config) { c.Admission = admission.Config{} })
 	w.useMLDSA(ca.MLDSA87, 6)
 	id := must(trust.ParseID(webURI))
 	key := must(ca.GenerateKey(ca.MLDSA87))

@@ -2,8 +2,6 @@ package csr_test
 
 import (
 	"context"
-	"log/slog"
-	"path/filepath"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -16,11 +14,10 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca"
+	"github.com/chancery-project/chancery/ca/catest"
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/revocation"
 	"github.com/chancery-project/chancery/ca/statusrecord"
-	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/rotate/evidence"
 	"github.com/chancery-project/chancery/sync/hub"
@@ -28,27 +25,25 @@ import (
 )
 
 // knows returns a ledger, the replica status store that it writes to (backed by SQLite), and an option that makes a
-// world use the ledger.
-func knows(t *testing.T) (*evidence.Ledger, *statusrecord.Store, func(*world, *csr.Config)) {
+// endpoint use the ledger.
+func knows(t *testing.T) (*evidence.Ledger, *statusrecord.Store, func(*endpoint, *csr.Config)) {
 	t.Helper()
-	dir := t.TempDir()
-	st := must(store.CreateSQLite(t.Context(), filepath.Join(dir, "state.db")))
-	b := statusrecord.Open(statusrecord.Config{Store: st, Sealer: must(keys.CreateSealer(filepath.Join(dir, "k"))), Domain: td, Replica: "a", Logger: slog.New(slog.DiscardHandler)})
+	b := catest.New(t).StatusRecords("a")
 	b.Own(func(n *statusrecord.Record) { n.LogID = ca.MinLogID + 1 })
 	l := evidence.New(evidence.Config{StatusRecords: b, Lifetime: ca.DefaultTTL, MaxLifetime: ca.DefaultMaxTTL})
 	ctx, cancel := context.WithCancel(context.Background())
 	var wg sync.WaitGroup
 	wg.Go(func() { _ = b.Run(ctx) })
 	wg.Go(func() { _ = l.Run(ctx) })
-	t.Cleanup(func() { cancel(); wg.Wait(); st.Close() })
-	return l, b, func(_ *world, c *csr.Config) { c.Agents = hub.New(hub.Config{Ledger: l}) }
+	t.Cleanup(func() { cancel(); wg.Wait() })
+	return l, b, func(_ *endpoint, c *csr.Config) { c.Agents = hub.New(hub.Config{Ledger: l}) }
 }
 
 // TestD3EveryAnswerCounts checks that the ledger records each successful issuance on either API with its generation and
 // issuer, and no refusal. Each pod is one consumer, and so is each identity that a node agent requests.
 func TestD3EveryAnswerCounts(t *testing.T) {
 	l, b, in := knows(t)
-	w := newWorld(t, withPods, in)
+	w := newEndpoint(t, withPods, in)
 	known := func(want int) {
 		t.Helper()
 		if _, n := l.Goal(); n != want {
@@ -126,7 +121,7 @@ func TestD3EveryAnswerCounts(t *testing.T) {
 func TestRevokedIdentityHoldsNoRotation(t *testing.T) {
 	l, b, in := knows(t)
 	var revoked atomic.Pointer[revocation.Set]
-	w := newWorld(t, withPods, in, func(_ *world, c *csr.Config) { distributor(c).OnRevoked = revoked.Load })
+	w := newEndpoint(t, withPods, in, func(_ *endpoint, c *csr.Config) { distributor(c).OnRevoked = revoked.Load })
 	must(w.istio(bearer(token(claims{uid: "uid-web"})), ask("")))
 	for version, c := range []struct {
 		ids    []string
@@ -143,12 +138,9 @@ func TestRevokedIdentityHoldsNoRotation(t *testing.T) {
 // TestD2NothingIsSignedAfterTheLastStatusRecord checks that a server refuses to sign after it has written its final
 // status record, whose maximum NotAfter is at most one default TTL away.
 func TestD2NothingIsSignedAfterTheLastStatusRecord(t *testing.T) {
-	dir := t.TempDir()
-	st := must(store.CreateSQLite(t.Context(), filepath.Join(dir, "state.db")))
-	defer st.Close()
-	b := statusrecord.Open(statusrecord.Config{Store: st, Sealer: must(keys.CreateSealer(filepath.Join(dir, "k"))), Domain: td, Replica: "a", Logger: slog.New(slog.DiscardHandler)})
+	b := catest.New(t).StatusRecords("a")
 	l := evidence.New(evidence.Config{StatusRecords: b, Lifetime: ca.DefaultTTL, MaxLifetime: ca.DefaultMaxTTL})
-	w := newWorld(t, func(_ *world, c *csr.Config) { c.Agents = hub.New(hub.Config{Ledger: l}) })
+	w := newEndpoint(t, func(_ *endpoint, c *csr.Config) { c.Agents = hub.New(hub.Config{Ledger: l}) })
 	ctx, cancel := context.WithCancel(t.Context())
 	b.Own(func(n *statusrecord.Record) { n.LogID = ca.MinLogID + 1 })
 	done := make(chan error)
@@ -170,16 +162,15 @@ func TestD2NothingIsSignedAfterTheLastStatusRecord(t *testing.T) {
 // TestD2NoLongLifetimeUntilItIsAnnounced checks that a server that cannot reach its store keeps signing, but caps
 // lifetimes at the default TTL that it has announced. If it is declared dead, the other replicas wait only that long.
 func TestD2NoLongLifetimeUntilItIsAnnounced(t *testing.T) {
-	dir := t.TempDir()
-	st := must(store.CreateSQLite(t.Context(), filepath.Join(dir, "state.db")))
-	b := statusrecord.Open(statusrecord.Config{Store: st, Sealer: must(keys.CreateSealer(filepath.Join(dir, "k"))), Domain: td, Replica: "a", Logger: slog.New(slog.DiscardHandler)})
+	shared := catest.New(t)
+	b := shared.StatusRecords("a")
 	l := evidence.New(evidence.Config{StatusRecords: b, Lifetime: ca.DefaultTTL, MaxLifetime: ca.DefaultMaxTTL})
-	w := newWorld(t, func(_ *world, c *csr.Config) { c.Agents = hub.New(hub.Config{Ledger: l}) })
+	w := newEndpoint(t, func(_ *endpoint, c *csr.Config) { c.Agents = hub.New(hub.Config{Ledger: l}) })
 	b.Own(func(n *statusrecord.Record) { n.LogID = ca.MinLogID + 1 })
 	if err := b.Write(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	st.Close()
+	shared.SQLite.Close()
 	for range 2 { // the second call does not wait for the store
 		q := ask("")
 		q.ValidityDuration = int64(ca.DefaultMaxTTL / time.Second)

@@ -81,8 +81,8 @@ func (s *certifier) certify(ctx context.Context, read func(proto.Message) error)
 		return nil, linkerdError(c, r.denial, b.issuers != nil)
 	}
 	return &identity.CertifyResponse{
-		LeafCertificate: r.signed.Certificate.DER, IntermediateCertificates: r.order.by.Native(nil)[1:], // without the leaf
-		ValidUntil: timestamppb.New(r.signed.Certificate.NotAfter),
+		LeafCertificate: r.signed.Certificate.DER, ValidUntil: timestamppb.New(r.signed.Certificate.NotAfter),
+		IntermediateCertificates: r.order.by.Native(nil)[1:], // without the leaf
 	}, nil
 }
 

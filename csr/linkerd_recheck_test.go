@@ -18,7 +18,7 @@ import (
 
 func TestLinkerdRecheckSeesRevocation(t *testing.T) {
 	var revoked revoking
-	w := newWorld(t, revoked.in)
+	w := newEndpoint(t, revoked.in)
 	_, peers := w.dialLinkerd(new(atomic.Pointer[trust.Identity]))
 	var info credentials.TLSInfo
 	info.State.PeerCertificates = w.svid(webURI, freshPod("uid-web")).Chain

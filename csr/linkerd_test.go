@@ -55,7 +55,7 @@ func (s *peerService) Check(
 
 // dialLinkerd starts the listener for Linkerd proxies and connects as they do, without ALPN. Each handshake presents
 // the identity in show, if there is one.
-func (w *world) dialLinkerd(show *atomic.Pointer[trust.Identity]) (*grpc.ClientConn, *peerService) {
+func (w *endpoint) dialLinkerd(show *atomic.Pointer[trust.Identity]) (*grpc.ClientConn, *peerService) {
 	profile := must(must(ca.NewProfile("workload", ca.ProfileConfig{})).ForLinkerd(webName))
 	server := must(csr.NewLinkerdServer(w.service, func() *trust.Identity { return w.own },
 		csr.LinkerdConfig{Cluster: "Kubernetes", Profile: profile, Name: linkerdName}))
@@ -93,7 +93,7 @@ func certifyRequest(
 }
 
 func TestCertify(t *testing.T) {
-	w := newWorld(t)
+	w := newEndpoint(t)
 	key := newKey()
 	conn, _ := w.dialLinkerd(nil)
 	request := certifyRequest(claims{uid: "uid-web"}, webName, key,
@@ -128,7 +128,7 @@ func TestCertify(t *testing.T) {
 
 func TestCertifyRefusals(t *testing.T) {
 	var revoked revoking
-	w := newWorld(t, revoked.in)
+	w := newEndpoint(t, revoked.in)
 	key := newKey()
 	revoked.set.Store(revocation.NewSet([]string{dbURI}, nil, true))
 	conn, _ := w.dialLinkerd(nil)
@@ -202,7 +202,7 @@ func TestCertifyRefusals(t *testing.T) {
 }
 
 func TestLinkerdTokensWorkOnNoOtherAPI(t *testing.T) {
-	w := newWorld(t)
+	w := newEndpoint(t)
 	conn, _ := w.dialLinkerd(nil)
 	r := certifyRequest(claims{}, webName, newKey())
 	must(identity.NewIdentityClient(conn).Certify(t.Context(), r)) // fills the token cache
@@ -215,7 +215,7 @@ func TestLinkerdTokensWorkOnNoOtherAPI(t *testing.T) {
 func TestLinkerdPeerReconnectsWithItsCertificate(t *testing.T) {
 	var revoked revoking
 	var show atomic.Pointer[trust.Identity]
-	w := newWorld(t, revoked.in)
+	w := newEndpoint(t, revoked.in)
 	conn, peers := w.dialLinkerd(&show)
 	check := func() error {
 		_, err := healthpb.NewHealthClient(conn).Check(w.context(call{}), &healthpb.HealthCheckRequest{},
@@ -238,7 +238,7 @@ func TestLinkerdPeerReconnectsWithItsCertificate(t *testing.T) {
 		t.Errorf("revoked peer: %v", err)
 	}
 
-	show.Store(newWorld(t).svid(dbURI, nil))
+	show.Store(newEndpoint(t).svid(dbURI, nil))
 	conn, _ = w.dialLinkerd(&show)
 	wantStatus(t, check(), codes.Unauthenticated, csr.ReasonSVID, "")
 }

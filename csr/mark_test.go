@@ -33,7 +33,7 @@ func (h versionFive) CheckHighWaterMark(_ context.Context, m *chanceryv1.Documen
 // A cut-off replica reads the mark of every authenticated caller, whether it serves the call or turns it away.
 func TestMarksReachACutOffReplica(t *testing.T) {
 	var seen atomic.Uint64
-	w := newWorld(t, func(_ *world, c *csr.Config) {
+	w := newEndpoint(t, func(_ *endpoint, c *csr.Config) {
 		for name, config := range c.Clusters {
 			config.Cluster = cutOffCluster{config.Cluster}
 			c.Clusters[name] = config

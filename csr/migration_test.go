@@ -2,8 +2,6 @@ package csr_test
 
 import (
 	"crypto/x509"
-	"log/slog"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -15,10 +13,9 @@ import (
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/authority"
+	"github.com/chancery-project/chancery/ca/catest"
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/revocation"
-	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/rotate/evidence"
 	"github.com/chancery-project/chancery/sync/hub"
@@ -27,31 +24,21 @@ import (
 
 var newDomain = must(trust.ParseDomain("new.example"))
 
-// moving is a world whose CA is backed by a real store and is migrating from cluster.local to new.example.
+// moving is an endpoint whose CA is backed by a real store and is migrating from cluster.local to new.example.
 type moving struct {
-	*world
+	*endpoint
 	authority *authority.Manager
 	ledger    *evidence.Ledger
 	revoked   *revocation.Set
 }
 
-func newMoving(t *testing.T, changes ...func(*world, *csr.Config)) *moving {
+func newMoving(t *testing.T, changes ...func(*endpoint, *csr.Config)) *moving {
 	t.Helper()
-	dir := t.TempDir()
-	st := must(store.CreateSQLite(t.Context(), filepath.Join(dir, "state.db")))
-	t.Cleanup(func() { st.Close() })
-	log := must(audit.Open(filepath.Join(dir, "audit.jsonl")))
-	t.Cleanup(func() { log.Close() })
-	c := authority.Config{
-		Domain: td, Store: st, Sealer: must(keys.CreateSealer(filepath.Join(dir, "k"))), Log: log, Logger: slog.New(slog.DiscardHandler),
-		Profiles: []*ca.Profile{must(ca.NewProfile("workload", ca.ProfileConfig{}))},
+	m := &moving{
+		authority: catest.New(t).Open("a").Lead().Authority,
+		ledger:    evidence.New(evidence.Config{Lifetime: ca.DefaultTTL, MaxLifetime: ca.DefaultMaxTTL, Lineage: td}),
 	}
-	must(authority.Init(t.Context(), c, "test"))
-	m := &moving{authority: must(authority.Open(t.Context(), c)), ledger: evidence.New(evidence.Config{Lifetime: ca.DefaultTTL, MaxLifetime: ca.DefaultMaxTTL, Lineage: td})}
-	if !m.authority.TakeLease(t.Context()) {
-		t.Fatal("it does not drive")
-	}
-	m.world = newWorld(t, withPods, func(w *world, c *csr.Config) {
+	m.endpoint = newEndpoint(t, withPods, func(w *endpoint, c *csr.Config) {
 		c.Authority = m.authority.Signing
 		c.Aliases = []trust.Domain{must(trust.ParseDomain("legacy.example"))}
 		c.Agents = hub.New(hub.Config{Ledger: m.ledger})

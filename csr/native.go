@@ -147,8 +147,8 @@ func (b *batch) encode(x *result) *chanceryv1.Result {
 		return &chanceryv1.Result{Outcome: &chanceryv1.Result_Refusal{Refusal: refusal}}
 	}
 	return &chanceryv1.Result{Outcome: &chanceryv1.Result_Certificate{Certificate: &chanceryv1.Certificate{
-		SpiffeId: x.order.id.String(), Chain: x.order.by.Native(x.signed.Certificate.DER), NotAfter: timestamppb.New(x.signed.Certificate.NotAfter),
-		Trial: x.request.trial,
+		SpiffeId: x.order.id.String(), Chain: x.order.by.Native(x.signed.Certificate.DER),
+		NotAfter: timestamppb.New(x.signed.Certificate.NotAfter), Trial: x.request.trial,
 	}}}
 }
 

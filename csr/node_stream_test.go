@@ -47,7 +47,7 @@ func wantReason(t *testing.T, err error, want string) {
 }
 
 func TestOnlyANodeAgentOpensANodeStream(t *testing.T) {
-	service := newWorld(t, withNodeAgents).service.NodeStream("wds", "test.Nodes", "Watch", closeAtOnce)
+	service := newEndpoint(t, withNodeAgents).service.NodeStream("wds", "test.Nodes", "Watch", closeAtOnce)
 	for token, want := range map[string]string{ztunnel(): "", token(claims{uid: "uid-web"}): csr.ReasonNotNodeAgent} {
 		wantReason(t, serveStream(incoming(t, bearer(token)), service), want)
 	}
@@ -55,7 +55,7 @@ func TestOnlyANodeAgentOpensANodeStream(t *testing.T) {
 
 func TestRevocationClosesANodeStream(t *testing.T) {
 	var r revoking
-	w := newWorld(t, r.in, withNodeAgents)
+	w := newEndpoint(t, r.in, withNodeAgents)
 	service := w.service.NodeStream("wds", "test.Nodes", "Watch",
 		func(ctx context.Context, c csr.Caller, s grpc.ServerStream) error {
 			r.set.Store(revocation.NewSet([]string{ztunnelURI}, nil, true))
@@ -68,7 +68,7 @@ func TestRevocationClosesANodeStream(t *testing.T) {
 
 func TestANodeStreamEndsWithItsToken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		service := newIdleWorld(t, withNodeAgents).service.NodeStream("wds", "test.Nodes", "Watch", awaitEnd)
+		service := newIdleEndpoint(t, withNodeAgents).service.NodeStream("wds", "test.Nodes", "Watch", awaitEnd)
 		ctx, cancel := context.WithTimeout(incoming(t, bearer(ztunnel())), 2*time.Hour)
 		defer cancel()
 		began := time.Now()
@@ -94,7 +94,7 @@ func (joinedServers) MaxLifetime(cluster string) time.Duration {
 }
 
 func TestOnlyADownstreamCAFollowsItsParent(t *testing.T) {
-	service := csr.FollowService(newWorld(t).service, csr.DownstreamConfig{
+	service := csr.FollowService(newEndpoint(t).service, csr.DownstreamConfig{
 		Domain: td, Grants: map[trust.ID]csr.DownstreamGrant{east: {MaxLifetime: time.Hour}}, Joined: joinedServers{},
 	}, closeAtOnce)
 	for _, c := range []struct {

@@ -19,7 +19,7 @@ const ztunnelURI = "spiffe://cluster.local/ns/istio-system/sa/ztunnel"
 // be read.
 type nodeCluster struct{ *podCluster }
 
-func withNodeAgents(w *world, c *csr.Config) {
+func withNodeAgents(w *endpoint, c *csr.Config) {
 	c.Clusters = map[string]csr.ClusterConfig{"Kubernetes": {Cluster: nodeCluster{w.pods}}}
 }
 
@@ -54,7 +54,7 @@ func (n nodeCluster) PodChoices(_ context.Context, _, _, _ string, hash []byte) 
 func TestANodeAgentGetsOnlyTheIdentitiesOfItsNodesPods(t *testing.T) {
 	const registered, farURI = syncwire.PodRegistration, "spiffe://cluster.local/ns/foo/sa/far"
 	var r revoking
-	w := newWorld(t, withNodeAgents, r.in)
+	w := newEndpoint(t, withNodeAgents, r.in)
 	agent, web := bearer(ztunnel()), bearer(token(claims{uid: "uid-web"}))
 	for _, c := range []struct {
 		call                                 call
@@ -82,7 +82,7 @@ func TestANodeAgentGetsOnlyTheIdentitiesOfItsNodesPods(t *testing.T) {
 }
 
 func TestAClusterThatOnlyVerifiesTokensServesNoNodeAgentOrLinkerdProxy(t *testing.T) {
-	w := newWorld(t, func(w *world, c *csr.Config) {
+	w := newEndpoint(t, func(w *endpoint, c *csr.Config) {
 		c.Clusters["Kubernetes"] = csr.ClusterConfig{Cluster: struct{ csr.Cluster }{w.pods}}
 	})
 	for registration, id := range map[string]string{"": webURI, syncwire.PodRegistration: backupURI} {
@@ -104,7 +104,7 @@ func TestACallerThatIsRevokedDuringItsCallGetsNoOtherIdentity(t *testing.T) {
 		registration, pod string
 	}{ztunnelURI: {bearer(ztunnel()), "", "uid-web"}, hostURI: {asHost, "web", ""}} {
 		var r revoking
-		w := newWorld(t, withNodeAgents, withRegisteredHost, r.in)
+		w := newEndpoint(t, withNodeAgents, withRegisteredHost, r.in)
 		request := askNative(webURI)
 		request.Registration, request.PodUid = c.registration, c.pod
 		response := w.service.IssueAfter(incoming(t, c.call), request,

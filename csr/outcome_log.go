@@ -12,8 +12,8 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// outcomeLog counts the outcomes of calls. It reports their denials to the audit log, the server log, the ledger and the
-// observer. It is safe for concurrent use.
+// outcomeLog counts the outcomes of calls. It reports their denials to the audit log, the server log, the ledger and
+// the observer. It is safe for concurrent use.
 type outcomeLog struct {
 	audit    *audit.Log
 	logger   *slog.Logger

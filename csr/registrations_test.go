@@ -27,7 +27,7 @@ var (
 	asHost            = bearer("token", "clusterid", csr.MachineCluster)
 )
 
-func withRegisteredHost(_ *world, c *csr.Config) {
+func withRegisteredHost(_ *endpoint, c *csr.Config) {
 	c.Machines = registeredHost{}
 	c.Registrations = registeredHost{}
 }
@@ -48,7 +48,7 @@ func (registeredHost) Of(machine, uid string) (*chanceryv1.MachineRegistrations,
 }
 
 // issuedOrReason returns the SPIFFE ID that a request yields, or the reason of its refusal.
-func (w *world) issuedOrReason(c call, registration, id, pod string) string {
+func (w *endpoint) issuedOrReason(c call, registration, id, pod string) string {
 	q := askNative(id)
 	q.Registration = registration
 	q.PodUid = pod
@@ -62,7 +62,7 @@ func (w *world) issuedOrReason(c call, registration, id, pod string) string {
 }
 
 func TestOnlyAMachineObtainsItsRegistrations(t *testing.T) {
-	w := newWorld(t, withPods, withRegisteredHost)
+	w := newEndpoint(t, withPods, withRegisteredHost)
 	pod := bearer(token(claims{uid: "uid-web"}))
 	for _, c := range []struct {
 		call                        call
@@ -89,7 +89,7 @@ func TestOnlyAMachineObtainsItsRegistrations(t *testing.T) {
 
 func TestRegistrationsObeyRevocationsAndConfiguredPaths(t *testing.T) {
 	var r revoking
-	w := newWorld(t, withRegisteredHost, r.in, func(_ *world, c *csr.Config) {
+	w := newEndpoint(t, withRegisteredHost, r.in, func(_ *endpoint, c *csr.Config) {
 		c.Profile = must(ca.NewProfile("workload", ca.ProfileConfig{IDPaths: []string{"/ns/*/sa/*"}}))
 	})
 	if got := w.issuedOrReason(asHost, "backup", "", ""); got != csr.ReasonIdentity {
@@ -126,7 +126,7 @@ func TestSyncSendsAMachineItsRegistrations(t *testing.T) {
 	if err := hub.Publish(new(chanceryv1.SyncUpdate)); err != nil {
 		t.Fatal(err)
 	}
-	w := newWorld(t, withRegisteredHost, func(_ *world, c *csr.Config) { c.Agents = hub })
+	w := newEndpoint(t, withRegisteredHost, func(_ *endpoint, c *csr.Config) { c.Agents = hub })
 	stream := must(chanceryv1.NewIssuanceClient(w.dial(nil)).Sync(w.context(asHost)))
 	if err := stream.Send(&chanceryv1.SyncRequest{Release: "devel", Machine: true}); err != nil {
 		t.Fatal(err)

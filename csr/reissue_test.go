@@ -18,7 +18,7 @@ import (
 func TestD19ARenewalWithHoursLeftComesAfterANewPod(t *testing.T) {
 	begun := make(chan struct{})
 	goOn := make(chan struct{})
-	w := newWorld(t, withPods, func(w *world, c *csr.Config) {
+	w := newEndpoint(t, withPods, func(w *endpoint, c *csr.Config) {
 		c.Clusters["Kubernetes"] = csr.ClusterConfig{Cluster: waitsOnNode{w.pods, begun, goOn}}
 		c.Admission.MaxInFlight = 1
 		c.Admission.MaxWait = time.Minute

@@ -25,7 +25,7 @@ type revoking struct {
 	set atomic.Pointer[revocation.Set]
 }
 
-func (r *revoking) in(_ *world, c *csr.Config) { distributor(c).OnRevoked = r.set.Load }
+func (r *revoking) in(_ *endpoint, c *csr.Config) { distributor(c).OnRevoked = r.set.Load }
 
 func serialOf(i *trust.Identity) string { return fmt.Sprintf("%x", i.Leaf().SerialNumber.Bytes()) }
 
@@ -33,7 +33,7 @@ func serialOf(i *trust.Identity) string { return fmt.Sprintf("%x", i.Leaf().Seri
 // identities are served, and so is this one once it is restored.
 func TestRevokedIdentityGetsNothing(t *testing.T) {
 	var r revoking
-	w := newWorld(t, withPods, r.in)
+	w := newEndpoint(t, withPods, r.in)
 	own := w.svid(webURI, freshPod("uid-web"))
 	calls := map[string]struct {
 		call  call
@@ -74,7 +74,7 @@ func freshPod(uid string) *ca.Attestation {
 // A revoked certificate cannot be used for renewal. A valid token can, even together with it.
 func TestD16RevokedCertificateRenewsNothing(t *testing.T) {
 	var r revoking
-	w := newWorld(t, withPods, r.in)
+	w := newEndpoint(t, withPods, r.in)
 	stolen := w.svid(webURI, freshPod("uid-web"))
 	other := w.svid(webURI, freshPod("uid-web"))
 	r.set.Store(revocation.NewSet(nil, []string{serialOf(stolen)}, true))
@@ -99,7 +99,7 @@ func TestD16RevokedCertificateRenewsNothing(t *testing.T) {
 func TestD16RevokedWhileItWaits(t *testing.T) {
 	var asked atomic.Int32
 	var late atomic.Pointer[revocation.Set]
-	w := newWorld(t, withPods, func(_ *world, c *csr.Config) {
+	w := newEndpoint(t, withPods, func(_ *endpoint, c *csr.Config) {
 		distributor(c).OnRevoked = func() *revocation.Set {
 			if asked.Add(1) <= 2 { // authentication makes two calls: certificate and identity
 				return nil
@@ -125,7 +125,7 @@ func TestD16RevokedWhileItWaits(t *testing.T) {
 // TestD21NativeAnswersCarryCheckpoints checks that each Issue response carries the current log checkpoints.
 func TestD21NativeAnswersCarryCheckpoints(t *testing.T) {
 	var n atomic.Int32
-	w := newWorld(t, func(_ *world, c *csr.Config) {
+	w := newEndpoint(t, func(_ *endpoint, c *csr.Config) {
 		distributor(c).OnCheckpoints = func() []string { return []string{fmt.Sprintf("checkpoint %d", n.Add(1))} }
 	})
 	for i := range 2 {
@@ -141,7 +141,7 @@ func TestD21NativeAnswersCarryCheckpoints(t *testing.T) {
 func TestSyncIsForKnownCallers(t *testing.T) {
 	var r revoking
 	hub := hub.New(hub.Config{})
-	w := newWorld(t, withPods, r.in, func(_ *world, c *csr.Config) { c.Agents = hub })
+	w := newEndpoint(t, withPods, r.in, func(_ *endpoint, c *csr.Config) { c.Agents = hub })
 	if err := hub.Publish(&chanceryv1.SyncUpdate{Crls: [][]byte{[]byte("crl")}}); err != nil {
 		t.Fatal(err)
 	}
@@ -189,7 +189,7 @@ func TestSyncIsForKnownCallers(t *testing.T) {
 // expire, if they were issued on Istio's API or no agent reports serving them.
 func TestD23WhoGetsNoCRLIsNamed(t *testing.T) {
 	hub := hub.New(hub.Config{})
-	w := newWorld(t, func(_ *world, c *csr.Config) { c.Agents = hub })
+	w := newEndpoint(t, func(_ *endpoint, c *csr.Config) { c.Agents = hub })
 	if got := hub.NotEnforcing(time.Now()); len(got) != 0 {
 		t.Errorf("at the start: %q", got)
 	}
@@ -212,7 +212,7 @@ func TestD23WhoGetsNoCRLIsNamed(t *testing.T) {
 // cutting them off at the end of the grace period.
 func TestSyncEndsWithTheServer(t *testing.T) {
 	hub := hub.New(hub.Config{})
-	w := newWorld(t, func(_ *world, c *csr.Config) { c.Agents = hub })
+	w := newEndpoint(t, func(_ *endpoint, c *csr.Config) { c.Agents = hub })
 	if err := hub.Publish(&chanceryv1.SyncUpdate{}); err != nil {
 		t.Fatal(err)
 	}

@@ -25,7 +25,7 @@ import (
 )
 
 func TestServerNeedsAReadyMark(t *testing.T) {
-	w := newWorld(t)
+	w := newEndpoint(t)
 	health := healthpb.NewHealthClient(w.dial(nil))
 	check := func(want healthpb.HealthCheckResponse_ServingStatus) {
 		t.Helper()
@@ -42,7 +42,7 @@ func TestServerNeedsAReadyMark(t *testing.T) {
 }
 
 func TestServerListsItsServices(t *testing.T) {
-	w := newWorld(t)
+	w := newEndpoint(t)
 	stream, err := reflectionpb.NewServerReflectionClient(w.dial(nil)).ServerReflectionInfo(t.Context())
 	if err != nil {
 		t.Fatal(err)
@@ -70,7 +70,7 @@ func TestServerListsItsServices(t *testing.T) {
 
 // An unauthenticated caller's message is never read: the response arrives before its first byte.
 func TestUnauthenticatedCallersAreAnsweredBeforeTheirMessageIsRead(t *testing.T) {
-	w := newWorld(t)
+	w := newEndpoint(t)
 	conn := w.dial(nil)
 	for _, method := range []string{"/istio.v1.auth.IstioCertificateService/CreateCertificate", "/chancery.v1.Issuance/Issue"} {
 		stream, err := conn.NewStream(t.Context(), &grpc.StreamDesc{ClientStreams: true}, method) // headers only
@@ -84,7 +84,7 @@ func TestUnauthenticatedCallersAreAnsweredBeforeTheirMessageIsRead(t *testing.T)
 }
 
 func TestServerSurvivesAPanic(t *testing.T) {
-	w := newWorld(t, withBroken("panics", func() error { panic("index out of range of " + "/etc/secret") }))
+	w := newEndpoint(t, withBroken("panics", func() error { panic("index out of range of " + "/etc/secret") }))
 	for range 3 {
 		for api, err := range w.both(bearer("x", "clusterid", "panics")) {
 			if st := status.Convert(err); st.Code() != codes.Internal || strings.Contains(st.Message(), "secret") {
@@ -95,7 +95,7 @@ func TestServerSurvivesAPanic(t *testing.T) {
 	if n := w.metric("chancery_csr_panics_total"); n != 6 {
 		t.Errorf("%v panics were counted, want 6", n)
 	}
-	if log := w.output.String(); !strings.Contains(log, "/etc/secret") || (!strings.Contains(log, "world_test.go") && !strings.Contains(log, "server_test.go")) {
+	if log := w.output.String(); !strings.Contains(log, "/etc/secret") || (!strings.Contains(log, "endpoint_test.go") && !strings.Contains(log, "server_test.go")) {
 		t.Errorf("the log has no reason or stack:\n%.2000s", log)
 	}
 	if _, err := w.istio(bearer(token(claims{}), "clusterid", "Kubernetes"), ask("")); err != nil {
@@ -105,7 +105,7 @@ func TestServerSurvivesAPanic(t *testing.T) {
 
 // A panic after admission releases the request's slot.
 func TestServerPanicHoldsNoSlot(t *testing.T) {
-	w := newWorld(t, withPods, func(w *world, c *csr.Config) {
+	w := newEndpoint(t, withPods, func(w *endpoint, c *csr.Config) {
 		c.Admission.MaxInFlight = 1
 		c.Clusters["Kubernetes"] = csr.ClusterConfig{Cluster: panicsOnNode{w.pods}}
 	})
@@ -123,7 +123,7 @@ type panicsOnNode struct{ *podCluster }
 func (panicsOnNode) OnNode(context.Context, csr.Caller, string, string) error { panic("bug") }
 
 func TestServerBoundsMessages(t *testing.T) {
-	w := newWorld(t)
+	w := newEndpoint(t)
 	good := bearer(token(claims{}))
 	_, err := w.istio(good, &istio.IstioCertificateRequest{Csr: strings.Repeat("x", 3<<20)})
 	wantStatus(t, err, codes.ResourceExhausted, "", "larger than max")
@@ -139,7 +139,7 @@ func TestServerBoundsMessages(t *testing.T) {
 }
 
 func TestServerTLS(t *testing.T) {
-	w := newWorld(t)
+	w := newEndpoint(t)
 	for _, tc := range []struct {
 		name string
 		most uint16
@@ -169,7 +169,7 @@ func TestServerTLS(t *testing.T) {
 }
 
 func TestServerEndsWithItsContext(t *testing.T) {
-	w := newWorld(t)
+	w := newEndpoint(t)
 	if _, err := w.istio(bearer(token(claims{})), ask("")); err != nil {
 		t.Fatal(err)
 	}
@@ -195,7 +195,7 @@ func TestServerEndsWithItsContext(t *testing.T) {
 }
 
 func TestServerWithoutACertificateYet(t *testing.T) {
-	w := newWorld(t)
+	w := newEndpoint(t)
 	w.server = csr.NewServer(w.service, func() *trust.Identity { return nil })
 	w.serve()
 	if _, err := tls.Dial("tcp", w.addr, &tls.Config{InsecureSkipVerify: true, NextProtos: []string{"h2"}}); err == nil {
@@ -210,7 +210,7 @@ func TestNewServiceNeedsClusters(t *testing.T) {
 }
 
 func TestAuditSaysWhoAsked(t *testing.T) {
-	w := newWorld(t, withPods)
+	w := newEndpoint(t, withPods)
 	if _, err := w.istio(bearer(ztunnel()), ask(webURI)); err != nil {
 		t.Fatal(err)
 	}
@@ -227,7 +227,7 @@ func TestAuditSaysWhoAsked(t *testing.T) {
 // TestBoundOfUnauthenticatedMessages checks that concurrent unauthenticated calls to gRPC's built-in services are
 // limited, and that reaching the limit blocks neither health checks nor Chancery's own methods.
 func TestBoundOfUnauthenticatedMessages(t *testing.T) {
-	w := newWorld(t)
+	w := newEndpoint(t)
 	conn := w.dial(nil)
 	open := func(ctx context.Context) error {
 		stream, err := reflectionpb.NewServerReflectionClient(conn).ServerReflectionInfo(ctx)
@@ -263,7 +263,7 @@ func TestBoundOfUnauthenticatedMessages(t *testing.T) {
 func TestCallsUnderWayAreFinished(t *testing.T) {
 	begun := make(chan struct{})
 	goOn := make(chan struct{})
-	w := newWorld(t, withPods, func(w *world, c *csr.Config) {
+	w := newEndpoint(t, withPods, func(w *endpoint, c *csr.Config) {
 		c.Clusters["Kubernetes"] = csr.ClusterConfig{Cluster: waitsOnNode{w.pods, begun, goOn}}
 	})
 	conn := w.dial(nil)
@@ -309,7 +309,7 @@ func (c waitsOnNode) OnNode(ctx context.Context, who csr.Caller, namespace, acco
 }
 
 // healthy returns an error unless gRPC's health service reports SERVING.
-func (w *world) healthy() error {
+func (w *endpoint) healthy() error {
 	resp, err := healthpb.NewHealthClient(w.dial(nil)).Check(w.t.Context(), &healthpb.HealthCheckRequest{})
 	if err == nil && resp.GetStatus() != healthpb.HealthCheckResponse_SERVING {
 		err = status.Error(codes.Unavailable, resp.GetStatus().String())

@@ -160,7 +160,9 @@ func newSteps(c *Config) *Service {
 
 // addAPIs gives a service the parts that serve gRPC.
 func addAPIs(s *Service, c *Config) {
-	s.router = &router{clusters: s.clusters, agents: c.Agents, authenticator: s.authenticator, maxAge: c.MaxConnectionAge}
+	s.router = &router{
+		clusters: s.clusters, agents: c.Agents, authenticator: s.authenticator, maxAge: c.MaxConnectionAge,
+	}
 	s.istio = &istioAPI{issue: s.issue, outcomes: s.outcomes}
 	s.native = &nativeAPI{
 		issue: s.issue, router: s.router, outcomes: s.outcomes, distributor: c.Distributor, bundles: c.Bundles,

@@ -59,8 +59,8 @@ func (s *syncAPI) open(g grpc.ServerStream) (*syncCall, error) {
 	access := &syncAccess{s.validity, s.clusters[c.Cluster].Pods, c}
 	call := &syncCall{
 		agent: hub.Caller{
-			ID: c.ID.String(), Remote: c.remote, Location: c.location(), Pod: string(c.attestation.PodHash), Expiry: c.Expiry,
-			MaxAge: s.router.streamAge(c), Machine: s.machineOf(c), Access: access,
+			ID: c.ID.String(), Remote: c.remote, Location: c.location(), Pod: string(c.attestation.PodHash),
+			Expiry: c.Expiry, MaxAge: s.router.streamAge(c), Machine: s.machineOf(c), Access: access,
 			PodNames: s.podNamesOf(c),
 			Origin:   s.clusters.origin(c, s.clusters.isNodeAgent(c)),
 			Node:     &callerNode{s.clusters[c.Cluster].Cluster, c.Caller},

@@ -32,14 +32,14 @@ func TestSyncEndsWithItsCredential(t *testing.T) {
 	publish := func(crl string) {
 		must(0, hub.Publish(&chanceryv1.SyncUpdate{Crls: [][]byte{[]byte(crl)}}))
 	}
-	open := func(w *world, c call) chanceryv1.Issuance_SyncClient {
+	open := func(w *endpoint, c call) chanceryv1.Issuance_SyncClient {
 		s := must(chanceryv1.NewIssuanceClient(w.dial(c.show)).Sync(w.context(c)))
 		must(s.Recv())
 		return s
 	}
 	publish("1")
-	w := newWorld(t, withPods, r.in, func(_ *world, c *csr.Config) { c.Agents = hub })
-	compromised := newWorld(t, withPods, func(_ *world, c *csr.Config) {
+	w := newEndpoint(t, withPods, r.in, func(_ *endpoint, c *csr.Config) { c.Agents = hub })
+	compromised := newEndpoint(t, withPods, func(_ *endpoint, c *csr.Config) {
 		c.Agents = hub
 		distributor(c).OnTainted = func(*x509.Certificate) bool { return tainted.Load() }
 	})
@@ -73,7 +73,7 @@ func TestSyncEndsWithItsCredential(t *testing.T) {
 func TestOneNodeCannotOpenAllSyncStreams(t *testing.T) {
 	hub := hub.New(hub.Config{})
 	must(0, hub.Publish(new(chanceryv1.SyncUpdate)))
-	w := newWorld(t, func(_ *world, c *csr.Config) { c.Agents = hub })
+	w := newEndpoint(t, func(_ *endpoint, c *csr.Config) { c.Agents = hub })
 	ctx := w.context(bearer(token(claims{uid: "uid-web"})))
 	var err error
 	for open := 0; err == nil && open < 300; open++ {

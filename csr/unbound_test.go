@@ -22,7 +22,7 @@ func (vmCluster) AccountAlive(_ context.Context, _, _, uid string) error {
 }
 
 func TestVMRenewsByCertificate(t *testing.T) {
-	w := newWorld(t, withPods, func(w *world, c *csr.Config) {
+	w := newEndpoint(t, withPods, func(w *endpoint, c *csr.Config) {
 		c.Clusters["Kubernetes"] = csr.ClusterConfig{Cluster: vmCluster{w.pods}}
 	})
 	for name, tc := range map[string]struct {

@@ -114,14 +114,16 @@ func lagOf(s *document.DomainState, x *document.DownstreamServer, now time.Time)
 	r := s.Rotation
 	overdue := func(since time.Time) bool { return now.Sub(since) > lagAfter }
 	for _, id := range x.Report.Roots {
-		removedAsStolen := s.Authorities.Get(document.KindRoot, id) == nil && s.Taints().Ever()[string(document.KindRoot)+id] != nil
+		removedAsStolen := s.Authorities.Get(document.KindRoot, id) == nil &&
+			s.Taints().Ever()[string(document.KindRoot)+id] != nil
 		if removedAsStolen && (r == nil || overdue(r.Since)) {
 			return status.Lag{
 				Problem: "still trusted the compromised root " + id + " when it last reported", Critical: true,
 			}
 		}
 	}
-	if id := x.Report.Signing; id != "" && s.Authorities.Get(document.KindRoot, id) == nil { // its calls to this CA's workloads fail
+	// With such a root, its calls to this CA's workloads fail.
+	if id := x.Report.Signing; id != "" && s.Authorities.Get(document.KindRoot, id) == nil {
 		return status.Lag{Problem: "signed under root " + id + ", which this CA does not list, when it last reported"}
 	}
 	for i := range s.Revocations {

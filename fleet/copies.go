@@ -50,8 +50,8 @@ func (p *peer) closed(l *link, now time.Time) {
 	}
 }
 
-// submit makes the latest request on l the one that the Recorder stores for the cluster. If there is a twin, it marks the
-// request and adds the twin's CRLs.
+// submit makes the latest request on l the one that the Recorder stores for the cluster. If there is a twin, it marks
+// the request and adds the twin's CRLs.
 func (p *peer) submit(l *link, now time.Time) {
 	r := l.received
 	for _, o := range p.twins(now) {

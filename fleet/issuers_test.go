@@ -3,8 +3,6 @@ package fleet
 import (
 	"context"
 	"errors"
-	"log/slog"
-	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -12,10 +10,9 @@ import (
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/authority"
+	"github.com/chancery-project/chancery/ca/catest"
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/store"
-	"github.com/chancery-project/chancery/trust"
 )
 
 // lame is a store whose writes fail while down is set.
@@ -35,27 +32,19 @@ func (l *lame) Replace(ctx context.Context, old, next uint64, data []byte) error
 // authority document before it is returned. Signing is refused during a migration, when the store is unavailable, and
 // under a tainted root.
 func TestDownstreamIssuersAreRecordedBeforeTheyAreGiven(t *testing.T) {
-	dir := t.TempDir()
-	td := must(trust.ParseDomain("cluster.local"))
-	st := &lame{Store: must(store.CreateSQLite(t.Context(), filepath.Join(dir, "state.db")))}
-	t.Cleanup(func() { st.Close() })
-	c := authority.Config{
-		Domain: td, Store: st, Sealer: must(keys.CreateSealer(filepath.Join(dir, "key"))), Logger: slog.New(slog.DiscardHandler), Log: must(audit.Open(filepath.Join(dir, "audit.jsonl"))), KeyType: ca.P256,
-		Profiles: []*ca.Profile{must(ca.NewProfile("workload", ca.ProfileConfig{}))}, RootTTL: 10000 * time.Hour, IssuerTTL: 100 * time.Hour,
-	}
-	t.Cleanup(func() { c.Log.Close() })
-	must(authority.Init(t.Context(), c, "test"))
-	a := must(authority.Open(t.Context(), c))
+	c := catest.New(t, func(c *authority.Config) {
+		c.KeyType = ca.P256
+		c.RootTTL = 10000 * time.Hour
+		c.IssuerTTL = 100 * time.Hour
+	})
+	td := c.Domain
+	st := &lame{Store: c.SQLite}
+	c.Store = st
+	a := c.Open("a").Authority
 	s := issuerSigner{td, a}
 	who := audit.Requester{SPIFFEID: "spiffe://cluster.local/ns/chancery/sa/east"}
 	pub := must(ca.GenerateKey(ca.P256)).Public()
-	stored := func() []document.DownstreamIssuers {
-		data, version, err := st.Load(t.Context())
-		if err != nil {
-			t.Fatal(err)
-		}
-		return must(document.Decode(data, version, c.Sealer)).Domains[td.String()].DownstreamIssuers
-	}
+	stored := func() []document.DownstreamIssuers { return c.Stored().Domains[td.String()].DownstreamIssuers }
 	chain, err := s.SignIssuer(t.Context(), "", pub, ca.IssuerTerms{TTL: 100 * time.Hour}, who)
 	if err != nil {
 		t.Fatal(err)

@@ -71,7 +71,8 @@ func recordPeer(s *document.DomainState, k key, p peer, version uint64, full boo
 	})
 	// Merge the shortest CRLs first, so that as many as possible fit.
 	slices.SortStableFunc(sent, func(a, b document.IssuerCRL) int { return a.Entries - b.Entries })
-	crls, took := merge(x.CRLs, sent, func(root string) bool { return s.Authorities.Get(document.KindRoot, root) != nil }, now, fits)
+	listed := func(root string) bool { return s.Authorities.Get(document.KindRoot, root) != nil }
+	crls, took := merge(x.CRLs, sent, listed, now, fits)
 	if took {
 		x.Changed = version
 	}

@@ -73,7 +73,8 @@ func NewService(e Env) *Service {
 	return &Service{
 		Clusters: clusters,
 		Commands: &Commands{
-			domain: e.Domain, authority: e.Authority, clusters: clusters, rotation: e.Rotation, advice: e.Advice, log: e.Log,
+			domain: e.Domain, authority: e.Authority, clusters: clusters, rotation: e.Rotation, advice: e.Advice,
+			log: e.Log,
 		},
 		Monitor: &Monitor{
 			domain: e.Domain, authority: e.Authority, clusters: clusters, peers: peers, machines: e.Machines,

@@ -12,8 +12,8 @@
 //
 // # Enrollment
 //
-// Each kind of method implements the interface verifier, in a file such as method_oidc.go. A new kind needs such a file,
-// and its group of the config: a field of [MethodConfig], with an entry in the list kinds below that.
+// Each kind of method implements the interface verifier, in a file such as method_oidc.go. A new kind needs such a
+// file, and its group of the config: a field of [MethodConfig], with an entry in the list kinds below that.
 //
 // A join token holds the server's address, the trust domain, the CA pin and a secret. The machine verifies the server
 // before it sends the secret, and the server stores only its hash. A repeated join with the same state directory works

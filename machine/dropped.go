@@ -42,7 +42,8 @@ func (u *Dropped) record(c join.Claims) {
 	// Skip an enrollment that the present or the restored state has seen, or that was evicted. It was removed on
 	// purpose.
 	seenBy := func(version uint64) bool { return document.SameEpoch(c.Version, version) && c.Version <= version }
-	if seenBy(d.Version) || seenBy(d.Imported.Version) || rows.UsedTokens.Get(u.state.rows, rows.EvictedID(c.UID)) != nil {
+	if seenBy(d.Version) || seenBy(d.Imported.Version) ||
+		rows.UsedTokens.Get(u.state.rows, rows.EvictedID(c.UID)) != nil {
 		return
 	}
 	u.mu.Lock()

@@ -48,7 +48,8 @@ func (all Methods) of(q *adminv1.EnrollRequest) (*method, error) {
 		return nil, deny(codes.Unauthenticated, csr.ReasonEnrollMethod, "machines.methods has no %.80q", q.GetMethod())
 	}
 	if proofsOf(q) != m.rules.proofs {
-		return nil, deny(codes.Unauthenticated, csr.ReasonEnrollMethod, "method %s takes another kind of credential", m.name)
+		return nil, deny(codes.Unauthenticated, csr.ReasonEnrollMethod,
+			"method %s takes another kind of credential", m.name)
 	}
 	return m, nil
 }

@@ -199,7 +199,8 @@ func (p *purger) remove(ctx context.Context, names []string, watch document.Purg
 		purged = nil
 		for _, record := range records {
 			name := record.Requester.Node
-			if m := rows.Machines.Get(tx, name); m != nil && m.UID == uids[name] && p.contacts.lastSeen(name, m).Before(cutoff) {
+			m := rows.Machines.Get(tx, name)
+			if m != nil && m.UID == uids[name] && p.contacts.lastSeen(name, m).Before(cutoff) {
 				rows.Machines.Delete(tx, name)
 				record.Event = EventPurged
 				purged = append(purged, record)

@@ -108,7 +108,8 @@ func assemble(env Env, methods Methods, servers []string, purgeAfter time.Durati
 	dropped := &Dropped{state: state, last: map[string]time.Time{}}
 	return &Registry{
 		Enroller: &Enroller{
-			state: state, reload: reload, contacts: seen, methods: methods, writes: rate.NewLimiter(writeRate, writeBurst),
+			state: state, reload: reload, contacts: seen, methods: methods,
+			writes:  rate.NewLimiter(writeRate, writeBurst),
 			profile: env.Profile, sealer: env.Sealer, revocations: env.Revocations, log: env.Log, logger: env.Logger,
 		},
 		Authenticator: &Authenticator{state: state, reload: reload, contacts: seen, dropped: dropped},

@@ -37,8 +37,8 @@ func (s *shaker) ServerHandshake(c net.Conn) (net.Conn, credentials.AuthInfo, er
 	return c, nil, nil
 }
 
-// world is a shaker with a concurrency limit, and a record of the steps it has run.
-type world struct {
+// limitedShaker is a shaker with a concurrency limit, and a record of the steps it has run.
+type limitedShaker struct {
 	*shaker
 	limitedCredentials credentials.TransportCredentials
 	refused            atomic.Int64
@@ -48,8 +48,8 @@ type world struct {
 	wait sync.WaitGroup
 }
 
-func newWorld(c HandshakeConfig, takes time.Duration) *world {
-	w := &world{}
+func newLimitedShaker(c HandshakeConfig, takes time.Duration) *limitedShaker {
+	w := &limitedShaker{}
 	w.shaker = &shaker{takes: takes, order: func(stage, name byte) {
 		w.mu.Lock()
 		defer w.mu.Unlock()
@@ -61,7 +61,7 @@ func newWorld(c HandshakeConfig, takes time.Duration) *world {
 }
 
 // shake starts a server handshake and returns the client's end of the connection.
-func (w *world) shake(result *error) net.Conn {
+func (w *limitedShaker) shake(result *error) net.Conn {
 	theirs, ours := net.Pipe()
 	w.wait.Go(func() {
 		_, _, err := w.limitedCredentials.ServerHandshake(ours)
@@ -76,7 +76,7 @@ func (w *world) shake(result *error) net.Conn {
 // Concurrent handshakes never exceed the number of slots, and all that arrive in time are completed.
 func TestD19HandshakesAtOnceAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(HandshakeConfig{AtOnce: 3, MaxWait: time.Minute}, 10*time.Millisecond)
+		w := newLimitedShaker(HandshakeConfig{AtOnce: 3, MaxWait: time.Minute}, 10*time.Millisecond)
 		begun := time.Now()
 		for range 30 {
 			c := w.shake(nil)
@@ -95,7 +95,7 @@ func TestD19HandshakesAtOnceAreBounded(t *testing.T) {
 // A client that sends nothing, or stalls in mid-handshake, occupies no slot.
 func TestD19SilentConnectionsTakeNoSlot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(HandshakeConfig{AtOnce: 1}, time.Millisecond)
+		w := newLimitedShaker(HandshakeConfig{AtOnce: 1}, time.Millisecond)
 		var silent []net.Conn
 		for i := range 20 {
 			c := w.shake(nil)
@@ -126,7 +126,7 @@ func TestD19SilentConnectionsTakeNoSlot(t *testing.T) {
 }
 
 // wantFree checks that all slots have been released.
-func wantFree(t *testing.T, w *world, places int) {
+func wantFree(t *testing.T, w *limitedShaker, places int) {
 	t.Helper()
 	if l := w.limitedCredentials.(*limitedCredentials).slotQueue; l.free != places || l.begun.Len()+l.new.Len() != 0 {
 		t.Errorf("%d places are free, %d and %d wait; want %d, none, none", l.free, l.begun.Len(), l.new.Len(), places)
@@ -136,7 +136,7 @@ func wantFree(t *testing.T, w *world, places int) {
 // A handshake in progress takes priority over new ones and is never refused. A new one is refused after MaxWait.
 func TestD19WhatWasBegunComesFirst(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(HandshakeConfig{AtOnce: 1, MaxWait: 2 * time.Second}, 3*time.Second)
+		w := newLimitedShaker(HandshakeConfig{AtOnce: 1, MaxWait: 2 * time.Second}, 3*time.Second)
 		errs := make([]error, 3)
 		a := w.shake(&errs[0])
 		a.Write([]byte("a"))
@@ -192,7 +192,7 @@ func TestD19BegunBeforeNew(t *testing.T) {
 
 // A failed handshake releases its slot, and clones share the same slots.
 func TestFailedHandshakesReleaseTheirSlot(t *testing.T) {
-	w := newWorld(HandshakeConfig{AtOnce: 1}, 0)
+	w := newLimitedShaker(HandshakeConfig{AtOnce: 1}, 0)
 	w.TransportCredentials = credentials.NewTLS(nil) // for Clone
 	for range 3 {
 		var err error

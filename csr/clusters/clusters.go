@@ -60,7 +60,9 @@ func (cs *Clusters) Open(
 		}
 		reg.MustRegister(one.gauge())
 		all = append(all, one)
-		issuing := csr.ClusterConfig{Cluster: k, MaxRenewalAge: cs.renewalAges[i], DownstreamAccount: c.DownstreamAccount}
+		issuing := csr.ClusterConfig{
+			Cluster: k, MaxRenewalAge: cs.renewalAges[i], DownstreamAccount: c.DownstreamAccount,
+		}
 		if k.Index != nil {
 			issuing.Pods = k.Index
 		}

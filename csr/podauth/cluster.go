@@ -183,7 +183,7 @@ func (c *Cluster) PodWatch() *podwatch.Watch {
 }
 
 // LacksSigningKey reports whether the cluster signs tokens with a key that its key set lacks, as EKS does, while
-// TokenReview is off. No pod can then authenticate. Only a server that runs in the cluster can tell, from its own token.
+// TokenReview is off. No pod can then authenticate. Only a server in the cluster can tell, from its own token.
 func (c *Cluster) LacksSigningKey() bool { return c.ownToken.lacksSigningKey.Load() }
 
 // OnTerminated registers a function that receives the csr.PodHash of each pod whose containers have all exited, and

@@ -11,7 +11,7 @@
 //	go cluster.Run(ctx)
 //	caller, err := cluster.Authenticate(ctx, token)
 //
-// A cluster's [PodIndex] tells rotations which pods and nodes still exist, and its [Inspector] describes pods to admins.
+// The [PodIndex] tells rotations which pods and nodes still exist, and the [Inspector] describes pods to admins.
 //
 // Package csr/satoken verifies the token itself. This package supplies the keys, requests a TokenReview where
 // configured, and checks the pod on every call.

@@ -60,7 +60,8 @@ func (c *Cluster) PodOnNode(ctx context.Context, caller csr.Caller, namespace, a
 	case d.Reason == csr.ReasonAccountGone: // the caller itself is authenticated
 		return refuse(d.Reason, "%s", d.Detail)
 	}
-	return refuse(csr.ReasonNotOnNode, "node %s runs no live pod of %s/%s with UID %.80q", caller.Node, namespace, account, uid)
+	return refuse(csr.ReasonNotOnNode, "node %s runs no live pod of %s/%s with UID %.80q",
+		caller.Node, namespace, account, uid)
 }
 
 // NodePods returns the pods of a node agent's node, and a channel that is closed when they change. During an outage it

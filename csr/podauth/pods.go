@@ -51,8 +51,8 @@ func (w *PodIndex) podOf(o *corev1.Pod) *pod { return (*pod)(w.shared.Record(o))
 
 func (w *PodIndex) hashOf(uid string) podHash { return podHash(csr.PodHash(w.cluster, uid)) }
 
-// PodIndex indexes the watched pods of a cluster, and its Nodes. It implements [csr.PodIndex]. Its methods do not block,
-// and are safe for concurrent use.
+// PodIndex indexes the watched pods of a cluster, and its Nodes. It implements [csr.PodIndex]. Its methods do not
+// block, and are safe for concurrent use.
 type PodIndex struct {
 	cluster   string
 	maxOutage time.Duration // how long the index is used after the watch broke

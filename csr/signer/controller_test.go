@@ -6,8 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -19,10 +17,9 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/chancery-project/chancery/ca"
+	"github.com/chancery-project/chancery/ca/catest"
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/statusrecord"
-	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/kube"
 	"github.com/chancery-project/chancery/rotate/evidence"
 	"github.com/chancery-project/chancery/sync/hub"
@@ -43,7 +40,7 @@ func TestMissingPermissionsAreNamed(t *testing.T) {
 	} {
 		t.Run(fmt.Sprintf("%s %v", tc.resource, tc.keep), func(t *testing.T) {
 			t.Parallel()
-			w := newWorld(t, func(w *world, c *ControllerConfig, _ *SignerConfig) {
+			w := newFixture(t, func(w *fixture, c *ControllerConfig, _ *SignerConfig) {
 				role := w.role()
 				var rules []rbacv1.PolicyRule
 				for _, r := range role.Rules {
@@ -95,7 +92,7 @@ func TestMissingPermissionsAreNamed(t *testing.T) {
 // A replica that is not the leader neither watches nor signs. It signs the pending requests when it becomes the leader.
 func TestOnlyTheLeaderSigns(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	w.resign()
 	p := w.pod("web-1")
 	asked := w.request(p, stub(newKey()))
@@ -122,7 +119,7 @@ func TestOnlyTheLeaderSigns(t *testing.T) {
 // If a leader stops between signing and writing the status, the next one signs exactly once more.
 func TestSignedAndNotWritten(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, func(w *world, c *ControllerConfig, _ *SignerConfig) {
+	w := newFixture(t, func(w *fixture, c *ControllerConfig, _ *SignerConfig) {
 		role := w.role()
 		role.Rules = slices.DeleteFunc(role.Rules, func(r rbacv1.PolicyRule) bool { return r.Resources[0] == "podcertificaterequests/status" })
 		role.Name = "crash-" + w.namespace
@@ -152,7 +149,7 @@ func TestSignedAndNotWritten(t *testing.T) {
 }
 
 // resign gives up leadership, and waits until the watches have stopped.
-func (w *world) resign() {
+func (w *fixture) resign() {
 	w.t.Helper()
 	for _, l := range w.controller.queues { // a watch that has not started yet would look stopped
 		process.Eventually(w.t, process.Timeout, "it follows requests", l.watch.Err)
@@ -172,17 +169,15 @@ func (w *world) resign() {
 // of which certificate or roots the pod's processes use.
 func TestD3PodCertificatesCountUntilTheyExpire(t *testing.T) {
 	t.Parallel()
-	dir := t.TempDir()
-	st := must(store.CreateSQLite(t.Context(), filepath.Join(dir, "state.db")))
-	b := statusrecord.Open(statusrecord.Config{Store: st, Sealer: must(keys.CreateSealer(filepath.Join(dir, "k"))), Domain: td, Replica: "a", Logger: slog.New(slog.DiscardHandler)})
+	b := catest.New(t).StatusRecords("a")
 	b.Own(func(n *statusrecord.Record) { n.LogID = ca.MinLogID + 1 })
 	l := evidence.New(evidence.Config{StatusRecords: b, Lifetime: ca.DefaultTTL, MaxLifetime: ca.DefaultMaxTTL})
 	ctx, cancel := context.WithCancel(context.Background())
 	var wg sync.WaitGroup
 	wg.Go(func() { _ = b.Run(ctx) })
 	wg.Go(func() { _ = l.Run(ctx) })
-	t.Cleanup(func() { cancel(); wg.Wait(); st.Close() })
-	w := newWorld(t, func(_ *world, _ *ControllerConfig, c *SignerConfig) { c.Agents = hub.New(hub.Config{Ledger: l}) })
+	t.Cleanup(func() { cancel(); wg.Wait() })
+	w := newFixture(t, func(_ *fixture, _ *ControllerConfig, c *SignerConfig) { c.Agents = hub.New(hub.Config{Ledger: l}) })
 	p := w.pod("web-1")
 	hour := int32(3600)
 	ends := map[int64]bool{}
@@ -212,7 +207,7 @@ func TestD3PodCertificatesCountUntilTheyExpire(t *testing.T) {
 // A restarted kubelet requests certificates for all of its pods at once. Each request is signed exactly once.
 func TestBurstOfANode(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	p := w.pod("web-1")
 	w.resign()
 	const many = 110

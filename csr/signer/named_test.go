@@ -24,6 +24,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 
 	"github.com/chancery-project/chancery/ca"
+	"github.com/chancery-project/chancery/ca/catest"
 	"github.com/chancery-project/chancery/test/process"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -31,12 +32,12 @@ import (
 // istioClient acts like istiod as a registration authority (security/pkg/k8s/chiron and pki/ra): it creates a request,
 // approves it, watches it, and deletes it.
 type istioClient struct {
-	w      *world
+	w      *fixture
 	client *kubernetes.Clientset
 }
 
 // asIstiod returns a client with the permissions that Istio's chart gives istiod.
-func (w *world) asIstiod(user string) istioClient {
+func (w *fixture) asIstiod(user string) istioClient {
 	w.t.Helper()
 	ctx := w.t.Context()
 	role := must(w.Client.RbacV1().ClusterRoles().Create(ctx, &rbacv1.ClusterRole{ObjectMeta: metav1.ObjectMeta{GenerateName: "istiod-"}, Rules: []rbacv1.PolicyRule{
@@ -126,7 +127,7 @@ func istioRequest(key crypto.Signer, id string) []byte {
 // config allows it. Other requesters and other names are refused.
 func TestD17NamedBySigningRequest(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, func(_ *world, _ *ControllerConfig, c *SignerConfig) { c.Root = true })
+	w := newFixture(t, func(_ *fixture, _ *ControllerConfig, c *SignerConfig) { c.Root = true })
 	istio := w.asIstiod(istiod)
 	id := "spiffe://cluster.local/ns/" + w.namespace + "/sa/web"
 	chain, err := istio.sign(istioRequest(newKey(), id), 2*time.Hour, istioUsages...)
@@ -182,13 +183,8 @@ func TestD17NamedBySigningRequest(t *testing.T) {
 // During a migration, a name in a domain that is not being issued is refused, with the name to request instead.
 func TestD17NamesAreNeverSubstituted(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, func(w *world, _ *ControllerConfig, _ *SignerConfig) {
-		moved := must(trust.ParseDomain("new.example"))
-		made := must(ca.Create(t.Context(), ca.CreateConfig{Domain: moved, LogID: ca.MinLogID, Log: w.log}))
-		w.issuer.Store(must(ca.NewIssuer(ca.IssuerConfig{
-			Domain: moved, Key: made.IssuerKey, Chain: []*x509.Certificate{made.Issuer}, LogID: ca.MinLogID, Log: w.log,
-			Bundle: must(trust.NewBundle(moved, 1, []*x509.Certificate{made.Root})),
-		})))
+	w := newFixture(t, func(w *fixture, _ *ControllerConfig, _ *SignerConfig) {
+		w.issuer.Store(catest.NewSigner(t, must(trust.ParseDomain("new.example"))).NewIssuer(1))
 	})
 	_, err := w.asIstiod(istiod).sign(istioRequest(newKey(), "spiffe://cluster.local/ns/"+w.namespace+"/sa/web"), 0, istioUsages...)
 	if err == nil || !strings.Contains(err.Error(), "NamesNotAllowed: name refused: ") ||
@@ -200,7 +196,7 @@ func TestD17NamesAreNeverSubstituted(t *testing.T) {
 // A request that is not approved, or cannot be signed yet, is left unchanged.
 func TestSigningRequestWaits(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	istio := w.asIstiod(istiod)
 	id := "spiffe://cluster.local/ns/" + w.namespace + "/sa/web"
 	unapproved := istio.submit(istioRequest(newKey(), id), 0, istioUsages...)

@@ -25,7 +25,7 @@ import (
 // attestation, is audited, and has the requested lifetime including backdating, up to the configured one.
 func TestD20PodCertificate(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	p := w.pod("web-1")
 	for _, most := range []int32{3600, 5000, 86400, 7862400} {
 		key := newKey()
@@ -55,7 +55,7 @@ func TestD20PodCertificate(t *testing.T) {
 // A request that can never succeed is denied with a reason, and nothing is signed.
 func TestPodCertificateDenied(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	p := w.pod("web-1")
 	p521 := must(ecdsa.GenerateKey(elliptic.P521(), rand.Reader))
 	for name, tc := range map[string]struct {
@@ -95,7 +95,7 @@ func TestPodCertificateDenied(t *testing.T) {
 // usable one.
 func TestTransientErrorsLeaveRequestsPending(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	p := w.pod("web-1")
 	good := w.issuer.Load()
 	for name, bad := range map[string]*ca.Issuer{"no issuer": nil, "an issuer that ends": good.Until(time.Now().Add(30 * time.Minute))} {
@@ -120,7 +120,7 @@ func TestTransientErrorsLeaveRequestsPending(t *testing.T) {
 func TestRevokedIdentityWaits(t *testing.T) {
 	t.Parallel()
 	var set atomic.Pointer[revocation.Set]
-	w := newWorld(t, func(_ *world, _ *ControllerConfig, c *SignerConfig) {
+	w := newFixture(t, func(_ *fixture, _ *ControllerConfig, c *SignerConfig) {
 		c.Revocations = &csrtest.Distributor{OnRevoked: set.Load}
 	})
 	p := w.pod("web-1")
@@ -143,7 +143,7 @@ func TestRevokedIdentityWaits(t *testing.T) {
 func TestPodThatIsGone(t *testing.T) {
 	t.Parallel()
 	var config *SignerConfig
-	w := newWorld(t, func(_ *world, _ *ControllerConfig, c *SignerConfig) { config = c })
+	w := newFixture(t, func(_ *fixture, _ *ControllerConfig, c *SignerConfig) { config = c })
 	p := w.pod("web-1")
 	w.resign()
 	asked := w.request(p, stub(newKey()))

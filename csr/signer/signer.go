@@ -150,7 +150,9 @@ func (s *Signer) sign(ctx context.Context, o issueRequest) (*Signed, *Refusal) {
 func (s *Signer) template(o issueRequest, id trust.ID) *boundedTemplate {
 	r := ca.Request{ID: id, PublicKey: o.key, TTL: o.ttl, Attestation: o.attestation, Requester: o.requester}
 	r.DeriveName = s.config.DerivesNames != nil && s.config.DerivesNames()
-	return &boundedTemplate{profile: s.config.Profile, request: r, minLifetime: o.minLifetime, maxLifetime: o.maxLifetime}
+	return &boundedTemplate{
+		profile: s.config.Profile, request: r, minLifetime: o.minLifetime, maxLifetime: o.maxLifetime,
+	}
 }
 
 // silentClient is the holder of a certificate from this package. Rotations wait until the certificate expires, because

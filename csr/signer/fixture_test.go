@@ -36,8 +36,8 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/chancery-project/chancery/ca"
-	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/authority"
+	"github.com/chancery-project/chancery/ca/catest"
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/csr/csrtest"
 	"github.com/chancery-project/chancery/csr/podauth"
@@ -74,20 +74,17 @@ func server(t testing.TB) *apiserver.Server {
 	})
 }
 
-// world is a controller with its own namespace, and exactly the permissions in deploy/kubernetes.
-type world struct {
+// fixture is a controller with its own namespace, and exactly the permissions in deploy/kubernetes.
+type fixture struct {
 	*apiserver.Server
 	t                      testing.TB
 	namespace              string
 	podSigner, namedSigner string // unique to this test
 	kubeconfig             string // of this test's server account
-	made                   *ca.Created
+	made                   *catest.Signer
 	issuer                 atomic.Pointer[ca.Issuer] // nil if not ready
 	leader                 atomic.Bool
 	polls                  atomic.Int64 // calls of IsLeader
-	logPath                string
-	log                    *audit.Log
-	profile                *ca.Profile
 	ledger                 *evidence.Ledger
 	controller             *Controller
 	output                 *bytes.Buffer
@@ -113,7 +110,7 @@ func clusterRole(t testing.TB, file, name string) *rbacv1.ClusterRole {
 }
 
 // role returns the shipped signing role, with this test's signer names.
-func (w *world) role() *rbacv1.ClusterRole {
+func (w *fixture) role() *rbacv1.ClusterRole {
 	role := clusterRole(w.t, "signing/rbac.yaml", "chancery-signing")
 	for i := range role.Rules {
 		for j, name := range role.Rules[i].ResourceNames {
@@ -143,24 +140,21 @@ func account(t testing.TB, s *apiserver.Server, namespace string, roles ...*rbac
 	return file
 }
 
-type option func(*world, *ControllerConfig, *SignerConfig)
+type option func(*fixture, *ControllerConfig, *SignerConfig)
 
-// newWorld starts a controller.
-func newWorld(t testing.TB, options ...option) *world {
+// newFixture starts a controller.
+func newFixture(t testing.TB, options ...option) *fixture {
 	t.Helper()
 	s := server(t)
 	ns := must(s.Client.CoreV1().Namespaces().Create(t.Context(), &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{GenerateName: "app-"}}, metav1.CreateOptions{}))
-	w := &world{Server: s, t: t, namespace: ns.Name, logPath: filepath.Join(t.TempDir(), "audit.jsonl"), output: new(bytes.Buffer)}
+	w := &fixture{Server: s, t: t, namespace: ns.Name, output: new(bytes.Buffer)}
 	w.podSigner = podSigner + "-" + ns.Name
 	w.namedSigner = namedSigner + "-" + ns.Name
 	w.kubeconfig = account(t, s, ns.Name, clusterRole(t, "rbac.yaml", "chancery-server"), w.role())
-	w.log = must(audit.Open(w.logPath))
-	t.Cleanup(func() { w.log.Close() })
-	w.made = must(ca.Create(t.Context(), ca.CreateConfig{Domain: td, LogID: ca.MinLogID + 1, Log: w.log}))
-	w.issuer.Store(w.newIssuer())
+	w.made = catest.NewSigner(t, td)
+	w.issuer.Store(w.made.NewIssuer(1))
 	w.leader.Store(true)
-	w.profile = must(ca.NewProfile("workload", ca.ProfileConfig{}))
-	w.ledger = evidence.New(evidence.Config{Lifetime: w.profile.DefaultTTL(), MaxLifetime: w.profile.MaxTTL()})
+	w.ledger = evidence.New(evidence.Config{Lifetime: w.made.Profile.DefaultTTL(), MaxLifetime: w.made.Profile.MaxTTL()})
 	logger := slog.New(slog.NewTextHandler(t.Output(), nil))
 	cluster := must(podauth.New(podauth.Config{
 		Name: "Kubernetes", Issuer: s.Issuer, Audiences: []string{"istio-ca"}, Client: must(podauth.NewClient(w.kubeconfig)), Logger: logger, Metrics: prometheus.NewRegistry(),
@@ -168,8 +162,8 @@ func newWorld(t testing.TB, options ...option) *world {
 	c := ControllerConfig{Cluster: must(kube.Connect(w.kubeconfig)), PodSigner: w.podSigner, NamedSigner: w.namedSigner}
 	sc := SignerConfig{
 		Env: Env{
-			Domain: td, Authority: w, Profile: w.profile, Clusters: map[string]csr.ClusterConfig{"Kubernetes": {Cluster: cluster}},
-			Log: w.log, Sampler: &ca.Sampler{}, Agents: hub.New(hub.Config{Ledger: w.ledger}), Revocations: new(csrtest.Distributor),
+			Domain: td, Authority: w, Profile: w.made.Profile, Clusters: map[string]csr.ClusterConfig{"Kubernetes": {Cluster: cluster}},
+			Log: w.made.Log, Sampler: &ca.Sampler{}, Agents: hub.New(hub.Config{Ledger: w.ledger}), Revocations: new(csrtest.Distributor),
 			Logger: logger, Metrics: prometheus.NewRegistry(),
 		},
 		Cluster: "Kubernetes", PodLifetime: 24 * time.Hour,
@@ -188,7 +182,7 @@ func newWorld(t testing.TB, options ...option) *world {
 }
 
 // Issuers implements Authority.
-func (w *world) Issuers() (*authority.Pair, error) {
+func (w *fixture) Issuers() (*authority.Pair, error) {
 	if i := w.issuer.Load(); i != nil {
 		return authority.SinglePair(i), nil
 	}
@@ -196,19 +190,13 @@ func (w *world) Issuers() (*authority.Pair, error) {
 }
 
 // IsLeader implements Authority.
-func (w *world) IsLeader() bool {
+func (w *fixture) IsLeader() bool {
 	w.polls.Add(1)
 	return w.leader.Load()
 }
 
-func (w *world) newIssuer() *ca.Issuer {
-	return must(ca.NewIssuer(ca.IssuerConfig{
-		Domain: td, Key: w.made.IssuerKey, Chain: []*x509.Certificate{w.made.Issuer}, Bundle: must(trust.NewBundle(td, 1, []*x509.Certificate{w.made.Root})), LogID: ca.MinLogID + 1, Log: w.log,
-	}))
-}
-
 // as returns a client for a user whom the admin impersonates.
-func (w *world) as(user string, groups ...string) *kubernetes.Clientset {
+func (w *fixture) as(user string, groups ...string) *kubernetes.Clientset {
 	w.t.Helper()
 	cfg := must(clientcmd.BuildConfigFromFlags("", w.AdminKubeconfig))
 	cfg.QPS = 1000
@@ -218,7 +206,7 @@ func (w *world) as(user string, groups ...string) *kubernetes.Clientset {
 }
 
 // pod creates a pod on the node, with a projected certificate volume for the signer.
-func (w *world) pod(name string) *corev1.Pod {
+func (w *fixture) pod(name string) *corev1.Pod {
 	w.t.Helper()
 	ctx := w.t.Context()
 	if _, err := w.Client.CoreV1().Nodes().Create(ctx, &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: node}}, metav1.CreateOptions{}); err != nil && !apierrors.IsAlreadyExists(err) {
@@ -250,7 +238,7 @@ func stub(key crypto.Signer, uris ...string) []byte {
 }
 
 // request creates a PodCertificateRequest as the kubelet of the pod's node.
-func (w *world) request(p *corev1.Pod, request []byte, change ...func(*certificatesv1.PodCertificateRequest)) *certificatesv1.PodCertificateRequest {
+func (w *fixture) request(p *corev1.Pod, request []byte, change ...func(*certificatesv1.PodCertificateRequest)) *certificatesv1.PodCertificateRequest {
 	w.t.Helper()
 	ctx := w.t.Context()
 	n := must(w.Client.CoreV1().Nodes().Get(ctx, node, metav1.GetOptions{}))
@@ -274,13 +262,13 @@ func (w *world) request(p *corev1.Pod, request []byte, change ...func(*certifica
 }
 
 // get returns a request as it is now.
-func (w *world) get(p *certificatesv1.PodCertificateRequest) *certificatesv1.PodCertificateRequest {
+func (w *fixture) get(p *certificatesv1.PodCertificateRequest) *certificatesv1.PodCertificateRequest {
 	w.t.Helper()
 	return must(w.Client.CertificatesV1().PodCertificateRequests(p.Namespace).Get(w.t.Context(), p.Name, metav1.GetOptions{}))
 }
 
 // settled waits for a condition.
-func (w *world) settled(p *certificatesv1.PodCertificateRequest, condition string) (out *certificatesv1.PodCertificateRequest) {
+func (w *fixture) settled(p *certificatesv1.PodCertificateRequest, condition string) (out *certificatesv1.PodCertificateRequest) {
 	w.t.Helper()
 	process.Eventually(w.t, process.Timeout, "the request is "+condition, func() error {
 		out = w.get(p)
@@ -296,7 +284,7 @@ func (w *world) settled(p *certificatesv1.PodCertificateRequest, condition strin
 }
 
 // chain verifies a PEM chain against the root alone, and returns its leaf.
-func (w *world) chain(text []byte) *x509.Certificate {
+func (w *fixture) chain(text []byte) *x509.Certificate {
 	w.t.Helper()
 	certs := must(trust.ParseCertificates(text))
 	bundle := must(trust.NewBundle(td, 1, []*x509.Certificate{w.made.Root}))
@@ -306,9 +294,9 @@ func (w *world) chain(text []byte) *x509.Certificate {
 	return certs[0]
 }
 
-func (w *world) auditLines(event, word string) (n int) {
+func (w *fixture) auditLines(event, word string) (n int) {
 	w.t.Helper()
-	for _, line := range strings.Split(string(must(os.ReadFile(w.logPath))), "\n") {
+	for _, line := range strings.Split(string(must(os.ReadFile(w.made.AuditFile))), "\n") {
 		if strings.Contains(line, fmt.Sprintf(`"event":%q`, event)) && strings.Contains(line, word) {
 			n++
 		}

@@ -37,6 +37,7 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
+	"github.com/chancery-project/chancery/ca/catest"
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/csr/csrtest"
 	"github.com/chancery-project/chancery/csr/podauth"
@@ -59,15 +60,13 @@ func newKey() crypto.Signer { return pkitest.NewKey() }
 // tokenKeys sign the tokens of the test's clusters, by key ID.
 var tokenKeys = map[string]crypto.Signer{"good": newKey(), "wrong": newKey()}
 
-// world is a real server on loopback, with its dependencies.
-type world struct {
+// endpoint is a csr.Server on loopback, with a signer and stand-ins for the other components.
+type endpoint struct {
 	t       testing.TB
-	made    *ca.Created
+	made    *catest.Signer
 	issuer  atomic.Pointer[ca.Issuer] // nil: not ready
 	own     *trust.Identity           // the server's
-	logPath string
-	log     *audit.Log
-	output  *output // of the server's slog
+	output  *output                   // of the server's slog
 	pods    *podCluster
 	service *csr.Service
 	server  *csr.Server
@@ -96,24 +95,21 @@ func (o *output) String() string {
 
 var errNotReady = errors.New("opening /var/lib/chancery/secret.db: permission denied")
 
-// newWorld starts a server with one cluster, Kubernetes, whose tokens are verified with a key file and whose pods are
+// newEndpoint starts a server with one cluster, Kubernetes, whose tokens are verified with a key file and whose pods are
 // not watched. Changes are applied to the service's config.
-func newWorld(t testing.TB, changes ...func(*world, *csr.Config)) *world {
+func newEndpoint(t testing.TB, changes ...func(*endpoint, *csr.Config)) *endpoint {
 	t.Helper()
-	w := newIdleWorld(t, changes...)
+	w := newIdleEndpoint(t, changes...)
 	w.server = csr.NewServer(w.service, func() *trust.Identity { return w.own })
 	w.serve()
 	return w
 }
 
-// newIdleWorld is newWorld without a listener, so it also works in simulated time.
-func newIdleWorld(t testing.TB, changes ...func(*world, *csr.Config)) *world {
+// newIdleEndpoint is newEndpoint without a listener, so it also works in simulated time.
+func newIdleEndpoint(t testing.TB, changes ...func(*endpoint, *csr.Config)) *endpoint {
 	t.Helper()
-	w := &world{t: t, output: &output{}, metrics: prometheus.NewRegistry(), logPath: filepath.Join(t.TempDir(), "audit.jsonl")}
-	w.log = must(audit.Open(w.logPath))
-	t.Cleanup(func() { w.log.Close() })
-	w.made = must(ca.Create(t.Context(), ca.CreateConfig{Domain: td, LogID: ca.MinLogID + 1, Log: w.log}))
-	w.issuer.Store(w.newIssuer(w.log, 1, w.made.Root))
+	w := &endpoint{t: t, made: catest.NewSigner(t, td), output: &output{}, metrics: prometheus.NewRegistry()}
+	w.issuer.Store(w.made.NewIssuer(1))
 	w.own = w.serverIdentity()
 	w.pods = newPodCluster(t, "Kubernetes")
 	c := csr.Config{
@@ -124,9 +120,9 @@ func newIdleWorld(t testing.TB, changes ...func(*world, *csr.Config)) *world {
 			}
 			return nil, errNotReady
 		}},
-		Profile:  must(ca.NewProfile("workload", ca.ProfileConfig{})),
+		Profile:  w.made.Profile,
 		Clusters: map[string]csr.ClusterConfig{"Kubernetes": {Cluster: newKubeCluster(t, "Kubernetes")}},
-		Log:      w.log, Sampler: &ca.Sampler{}, Logger: slog.New(slog.NewTextHandler(w.output, nil)), Metrics: csr.NewMetrics(w.metrics),
+		Log:      w.made.Log, Sampler: &ca.Sampler{}, Logger: slog.New(slog.NewTextHandler(w.output, nil)), Metrics: csr.NewMetrics(w.metrics),
 	}
 	for _, f := range changes {
 		f(w, &c)
@@ -140,11 +136,11 @@ func distributor(c *csr.Config) *csrtest.Distributor { return c.Distributor.(*cs
 func standIn(c *csr.Config) *csrtest.Authority       { return c.Authority.(*csrtest.Authority) }
 
 // withPods lets the cluster Kubernetes know its pods.
-func withPods(w *world, c *csr.Config) {
+func withPods(w *endpoint, c *csr.Config) {
 	c.Clusters = map[string]csr.ClusterConfig{"Kubernetes": {Cluster: w.pods, Pods: w.pods}}
 }
 
-func (w *world) serve() {
+func (w *endpoint) serve() {
 	l := must(net.Listen("tcp", "127.0.0.1:0"))
 	w.addr = l.Addr().String()
 	ctx, cancel := context.WithCancel(context.Background())
@@ -163,37 +159,21 @@ func (w *world) serve() {
 	})
 }
 
-// newIssuer returns an issuer of the world's key, whose bundle has the given roots.
-func (w *world) newIssuer(log *audit.Log, generation uint64, roots ...*x509.Certificate) *ca.Issuer {
-	w.t.Helper()
-	bundle := must(trust.NewBundle(td, generation, roots))
-	return must(ca.NewIssuer(ca.IssuerConfig{
-		Domain: td, Key: w.made.IssuerKey, Chain: []*x509.Certificate{w.made.Issuer}, Bundle: bundle, LogID: ca.MinLogID + 1, Log: log,
-	}))
-}
-
-func (w *world) serverIdentity() *trust.Identity {
-	key := newKey()
-	i := w.issuer.Load()
-	cert := w.certify(ca.ServerProfile(), ca.Request{ID: trust.SystemID(td, "server"), PublicKey: key.Public(), DNSNames: []string{"localhost"}})
-	return must(trust.NewIdentity(trust.SystemID(td, "server"), append([]*x509.Certificate{cert}, i.Chain()...), key, i.Bundle(), time.Now()))
-}
-
-func (w *world) certify(p *ca.Profile, r ca.Request) *x509.Certificate {
-	i := w.issuer.Load()
-	return must(x509.ParseCertificate(must(i.Issue(w.t.Context(), must(i.Prepare(p, r)))).DER))
+func (w *endpoint) serverIdentity() *trust.Identity {
+	request := ca.Request{ID: trust.SystemID(td, "server"), DNSNames: []string{"localhost"}}
+	return catest.Identity(w.t, w.issuer.Load(), ca.ServerProfile(), request)
 }
 
 // svid returns an SVID with the given attestation, nil for none.
-func (w *world) svid(id string, att *ca.Attestation) *trust.Identity {
+func (w *endpoint) svid(id string, att *ca.Attestation) *trust.Identity {
 	key := newKey()
 	p := must(ca.NewProfile("test", ca.ProfileConfig{IDPaths: []string{"/ns/*/sa/*", "/vm/*"}}))
-	cert := w.certify(p, ca.Request{ID: must(trust.ParseID(id)), PublicKey: key.Public(), Attestation: att})
+	cert := catest.Issue(w.t, w.issuer.Load(), p, ca.Request{ID: must(trust.ParseID(id)), PublicKey: key.Public(), Attestation: att})
 	return &trust.Identity{Chain: append([]*x509.Certificate{cert}, w.issuer.Load().Chain()...), Key: key}
 }
 
 // resign returns the identity with its leaf changed and signed again by key, which need not be the issuer's.
-func (w *world) resign(i *trust.Identity, key crypto.Signer, change func(*x509.Certificate)) *trust.Identity {
+func (w *endpoint) resign(i *trust.Identity, key crypto.Signer, change func(*x509.Certificate)) *trust.Identity {
 	leaf := *i.Leaf()
 	leaf.ExtraExtensions = leaf.Extensions
 	change(&leaf)
@@ -302,8 +282,8 @@ func (b broken) Authenticate(context.Context, string) (csr.Caller, error) {
 }
 func (b broken) Alive(context.Context, string, string, string, []byte) error { return b.fail() }
 func (b broken) OnNode(context.Context, csr.Caller, string, string) error    { return b.fail() }
-func withBroken(name string, fail func() error) func(*world, *csr.Config) {
-	return func(_ *world, c *csr.Config) { c.Clusters[name] = csr.ClusterConfig{Cluster: broken{fail}} }
+func withBroken(name string, fail func() error) func(*endpoint, *csr.Config) {
+	return func(_ *endpoint, c *csr.Config) { c.Clusters[name] = csr.ClusterConfig{Cluster: broken{fail}} }
 }
 
 // claims describes a token; the zero value is that of pod web-0 of foo/web on node-1, not bound to a pod.
@@ -374,7 +354,7 @@ func bearer(token string, more ...string) call {
 func shows(i *trust.Identity, headers ...string) call { return call{headers, i} }
 
 // dial connects as a client that shows the identity, if any, and verifies the server.
-func (w *world) dial(show *trust.Identity) *grpc.ClientConn {
+func (w *endpoint) dial(show *trust.Identity) *grpc.ClientConn {
 	w.t.Helper()
 	bundle := must(trust.NewBundle(td, 0, []*x509.Certificate{w.made.Root}))
 	tls := trust.ClientTLS(trust.SystemID(td, "server"), trust.Only(bundle), func() *trust.Identity { return show })
@@ -383,20 +363,20 @@ func (w *world) dial(show *trust.Identity) *grpc.ClientConn {
 	return conn
 }
 
-func (w *world) context(c call) context.Context {
+func (w *endpoint) context(c call) context.Context {
 	ctx, cancel := context.WithTimeout(w.t.Context(), 30*time.Second)
 	w.t.Cleanup(cancel)
 	return metadata.AppendToOutgoingContext(ctx, c.headers...)
 }
 
 // istio calls Istio's API.
-func (w *world) istio(c call, r *istio.IstioCertificateRequest) (*istio.IstioCertificateResponse, error) {
+func (w *endpoint) istio(c call, r *istio.IstioCertificateRequest) (*istio.IstioCertificateResponse, error) {
 	w.t.Helper()
 	return istio.NewIstioCertificateServiceClient(w.dial(c.show)).CreateCertificate(w.context(c), r)
 }
 
 // native calls our own API.
-func (w *world) native(c call, r ...*chanceryv1.CertificateRequest) (*chanceryv1.IssueResponse, error) {
+func (w *endpoint) native(c call, r ...*chanceryv1.CertificateRequest) (*chanceryv1.IssueResponse, error) {
 	w.t.Helper()
 	return chanceryv1.NewIssuanceClient(w.dial(c.show)).Issue(w.context(c), &chanceryv1.IssueRequest{Requests: r})
 }
@@ -462,13 +442,13 @@ func leafOf(t testing.TB, chain []string, want string) *x509.Certificate {
 }
 
 // records reads the audit log after all of it has been written.
-func (w *world) records(event audit.Event) []audit.Record {
+func (w *endpoint) records(event audit.Event) []audit.Record {
 	w.t.Helper()
-	if err := w.log.Close(); err != nil {
+	if err := w.made.Log.Close(); err != nil {
 		w.t.Fatal(err)
 	}
 	var out []audit.Record
-	for line := range strings.Lines(string(must(os.ReadFile(w.logPath)))) {
+	for line := range strings.Lines(string(must(os.ReadFile(w.made.AuditFile)))) {
 		var r audit.Record
 		if err := json.Unmarshal([]byte(line), &r); err != nil {
 			w.t.Fatalf("line %q: %v", line, err)
@@ -481,7 +461,7 @@ func (w *world) records(event audit.Event) []audit.Record {
 }
 
 // metric sums a metric's samples that have the given label values. For histograms it sums the counts.
-func (w *world) metric(name string, labels ...string) (sum float64) {
+func (w *endpoint) metric(name string, labels ...string) (sum float64) {
 	w.t.Helper()
 	for _, f := range must(w.metrics.Gather()) {
 		if f.GetName() != name {

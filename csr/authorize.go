@@ -74,7 +74,7 @@ func (a *authorizer) authorize(ctx context.Context, call *IssuerCall, c caller, 
 		// recognize one.
 		o.Request.Requester.Method += " (trial)"
 	}
-	// A registration, of a machine or of a pod, may grant an ID that is not a service account'a.
+	// A registration, of a machine or of a pod, may grant an ID that is not a service account's.
 	if c.Machine != "" || !o.account.IsZero() {
 		o.Profile = a.machineProfile
 	}

@@ -49,7 +49,7 @@ type Cluster struct {
 // Guard decides which names workloads may have. It implements csr.Names.
 type Guard struct {
 	settings         Settings
-	own              reserved // the names of the servers, and Env.Others
+	serverNames      reserved // the names of the servers, and Env.Others
 	historyErr       error    // why the servers' former names cannot be read; no name is issued then
 	clusters         []*cluster
 	withoutAPIServer string // a cluster without API server access, if any
@@ -61,7 +61,7 @@ type Guard struct {
 
 // Open returns a guard. Call it before the pod watches run.
 func (s Settings) Open(env Env) (*Guard, error) {
-	g := &Guard{settings: s, own: reserved{}, needed: make(chan struct{})}
+	g := &Guard{settings: s, serverNames: reserved{}, needed: make(chan struct{})}
 	g.need = sync.OnceFunc(func() { close(g.needed) })
 	if s.configured {
 		g.need()
@@ -69,13 +69,13 @@ func (s Settings) Open(env Env) (*Guard, error) {
 	var former []string
 	former, g.historyErr = rememberNames(env.HistoryFile, env.ServerNames, env.Logger)
 	for _, name := range former {
-		g.own.addOwn(name, "a server that had this name, as "+env.HistoryFile+" records")
+		g.serverNames.addOwn(name, "a server that had this name, as "+env.HistoryFile+" records")
 	}
 	for name, owner := range env.Others {
-		g.own.addOwn(name, owner)
+		g.serverNames.addOwn(name, owner)
 	}
 	for _, name := range env.ServerNames {
-		g.own.addOwn(name, "Chancery's servers")
+		g.serverNames.addOwn(name, "Chancery's servers")
 	}
 	for _, c := range env.Clusters {
 		if c.Pods == nil {
@@ -169,7 +169,7 @@ func unavailable(err error) *csr.Denial {
 
 // refuses applies all rules to a normalized name.
 func (g *Guard) refuses(name string) *csr.Denial {
-	owner := cmp.Or(g.own.owner(name), builtIn(name))
+	owner := cmp.Or(g.serverNames.owner(name), builtIn(name))
 	for _, c := range g.clusters {
 		owner = cmp.Or(owner, c.owner(name))
 	}

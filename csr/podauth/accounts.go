@@ -44,7 +44,7 @@ func newAccountWatch(client *Client, pods *PodIndex, log *slog.Logger) *accountW
 		Put: func(o runtime.Object) { w.update(o, false) }, Drop: func(o runtime.Object) { w.update(o, true) },
 		Replace: func(all []runtime.Object) {
 			w.mu.Lock()
-			clear(w.uids) // until they are back, check asks the API server
+			clear(w.uids) // until they are back, checkExists asks the API server
 			w.mu.Unlock()
 			for _, o := range all {
 				w.update(o, false)
@@ -73,10 +73,10 @@ func (w *accountWatch) update(o runtime.Object, deleted bool) {
 
 const accountsPermission = "the server needs permission to get, list and watch serviceaccounts"
 
-// check returns a denial if a ServiceAccount was deleted, if uid is set and the account now has another UID, or if that
-// cannot be determined. The index answers if it has the account, and its watch is synced or the API server is down.
-// Otherwise check asks the API server.
-func (w *accountWatch) check(ctx context.Context, namespace, name, uid string) error {
+// checkExists returns a denial if a ServiceAccount was deleted, if uid is set and the account now has another UID, or
+// if that cannot be determined. The index answers if it has the account, and its watch is synced or the API server is
+// down. Otherwise checkExists asks the API server.
+func (w *accountWatch) checkExists(ctx context.Context, namespace, name, uid string) error {
 	matches := func(foundUID string) bool { return foundUID != "" && (uid == "" || uid == foundUID) }
 	w.mu.RLock()
 	foundUID := w.uids[accountName{namespace, name}]

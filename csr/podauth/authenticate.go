@@ -96,7 +96,7 @@ func (c *Cluster) checkPod(ctx context.Context, caller *csr.Caller, now time.Tim
 	if p.UID != caller.PodUID {
 		return podGone("pod %s/%s has a different UID than the token", name.namespace, name.name)
 	}
-	if err := p.check(caller.ServiceAccount, caller.Node, now); err != nil {
+	if err := p.checkLive(caller.ServiceAccount, caller.Node, now); err != nil {
 		return err
 	}
 	caller.Node = p.Node
@@ -104,10 +104,10 @@ func (c *Cluster) checkPod(ctx context.Context, caller *csr.Caller, now time.Tim
 	return nil
 }
 
-// checkAccount returns a denial if a ServiceAccount was deleted, where those are watched; see accountWatch.check.
+// checkAccount returns a denial if a ServiceAccount was deleted, where those are watched; see accountWatch.
 func (c *Cluster) checkAccount(ctx context.Context, namespace, name, uid string) error {
 	if c.accounts == nil {
 		return nil
 	}
-	return c.accounts.check(ctx, namespace, name, uid)
+	return c.accounts.checkExists(ctx, namespace, name, uid)
 }

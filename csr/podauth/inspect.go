@@ -74,7 +74,7 @@ func (in *Inspector) InspectPod(ctx context.Context, namespace, name string) Pod
 	s.Node = p.Node
 	s.ServiceAccount = p.Account
 	if in.accounts != nil && p.Account != "" {
-		if d, ok := errors.AsType[*csr.Denial](in.accounts.check(ctx, namespace, p.Account, "")); ok {
+		if d, ok := errors.AsType[*csr.Denial](in.accounts.checkExists(ctx, namespace, p.Account, "")); ok {
 			s.AccountDeleted = d.Reason == csr.ReasonAccountGone
 			if !s.AccountDeleted {
 				s.AccountError = d.Detail

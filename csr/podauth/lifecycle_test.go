@@ -90,7 +90,7 @@ func TestLifecycleOnARealAPIServer(t *testing.T) {
 	check(errors.Join(err, api.WriteKubeconfig(limited, &clientcmdapi.AuthInfo{Token: token})))
 	client, err = NewClient(limited)
 	check(err)
-	err = newAccountWatch(client, c.Index, c.log).check(ctx, "default", "web", "")
+	err = newAccountWatch(client, c.Index, c.log).checkExists(ctx, "default", "web", "")
 	tokentest.WantDenial(t, err, codes.Unavailable, csr.ReasonPodUnknown)
 	if !strings.Contains(err.Error(), "permission to get, list and watch serviceaccounts") {
 		t.Errorf("the denial names no remedy: %v", err)

@@ -12,8 +12,8 @@ import (
 	"github.com/chancery-project/chancery/kube/names"
 )
 
-// check returns a denial unless the pod is live, and has the given service account and node. An empty node is any node.
-func (p *pod) check(account, node string, now time.Time) error {
+// checkLive returns a denial unless the pod is live, and has the given service account and node. An empty node is any.
+func (p *pod) checkLive(account, node string, now time.Time) error {
 	switch {
 	case p.Account != account:
 		return deny(codes.Unauthenticated, csr.ReasonPodMismatch,
@@ -68,7 +68,7 @@ func (c *Cluster) Alive(ctx context.Context, namespace, account, node string, ha
 		return deny(codes.Unauthenticated, csr.ReasonPodMismatch,
 			"the SVID's pod is in namespace %s, not %s", p.Namespace, namespace)
 	}
-	if err := p.check(account, node, now); err != nil {
+	if err := p.checkLive(account, node, now); err != nil {
 		return err
 	}
 	c.Index.recordCaller(p.Node)

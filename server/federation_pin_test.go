@@ -35,7 +35,7 @@ func startFederated(t *testing.T, dir, domain, config string) *federatedCA {
 		"listen: 127.0.0.1:0\nmetrics: 127.0.0.1:0\n%s\n", domain, config)
 	file := filepath.Join(dir, "server.yaml")
 	must(0, os.WriteFile(file, []byte(text), 0o600))
-	settings := must(Load(file))
+	settings := must(Load(file, nil))
 	if _, err := os.Stat(filepath.Join(dir, "state.db")); errors.Is(err, os.ErrNotExist) {
 		must(0, Init(t.Context(), settings, io.Discard))
 	}
@@ -116,7 +116,7 @@ func TestAPeerDropsAStolenRootAtItsNextFetch(t *testing.T) {
 	}))
 	east.await("the stolen root is gone", func() bool {
 		return !slices.ContainsFunc(east.bundleOf(domain).Roots, before.Roots[0].Equal) &&
-			east.own().Chain[1].CheckSignatureFrom(before.Roots[0]) != nil
+			east.state.own().Chain[1].CheckSignatureFrom(before.Roots[0]) != nil
 	})
 	for name := range peers {
 		c := start(name)

@@ -78,7 +78,7 @@ func (s *testCA) lacksFinding(id string) func() error {
 
 func (s *testCA) inheritFederation(on bool) {
 	s.T.Helper()
-	_, err := s.servers[0].downstream.SetDefaults(s.T.Context(), "test",
+	_, err := s.servers[0].downstream.Commands.SetDefaults(s.T.Context(), "test",
 		&adminv1.SetFleetDefaultsRequest{InheritFederation: &on})
 	s.Check(err)
 }
@@ -122,8 +122,8 @@ func TestAFleetWithoutStoredChoicesInheritsOnlyWhenAskedAndNeverAnAlias(t *testi
 	inWorld(t, func(t *testing.T, w *world.World) {
 		parent := startParent(w, 1)
 		east := parent.admit("east", "trustDomainAliases: [old.example]")
-		parent.Check(parent.servers[0].authority.Change(t.Context(), func(d *document.Document) error {
-			d.Of(parent.servers[0].settings.domain).Fleet = document.Fleet{}
+		parent.Check(parent.servers[0].state.authority.Change(t.Context(), func(d *document.Document) error {
+			d.Of(parent.servers[0].state.settings.Storage.domain).Fleet = document.Fleet{}
 			return nil
 		}))
 		parent.add("west", false)
@@ -159,7 +159,7 @@ func TestACompromiseRotationNamesThePeersOfClusters(t *testing.T) {
 		west.importPeer("one.example", 1)
 		named := notes("bundle: both.example (of east, west), one.example (of west).")
 		parent.Within(5*time.Second, named, notes("need an import: all.example."))
-		must(parent.servers[0].downstream.Forget(t.Context(), "test", "west"))
+		must(parent.servers[0].downstream.Commands.Forget(t.Context(), "test", "west"))
 		parent.Check(named())
 		if notes("are unknown")() == nil {
 			t.Error("the peers of a cluster that has reported are called unknown")
@@ -170,7 +170,7 @@ func TestACompromiseRotationNamesThePeersOfClusters(t *testing.T) {
 // putMachine stores a machine with the path of an ID, or deletes it for "".
 func (s *testCA) putMachine(name, path string) {
 	s.T.Helper()
-	s.Check(s.servers[0].rows.Change(s.T.Context(), func(tx *rows.Tx) error {
+	s.Check(s.servers[0].state.rows.Change(s.T.Context(), func(tx *rows.Tx) error {
 		tx.Share = 100
 		if path == "" {
 			rows.Machines.Delete(tx, name)

@@ -71,7 +71,7 @@ func newCA(w *world.World, name string, replicas int, config ...string) *testCA 
 }
 
 func (m *testCA) serve(ctx context.Context, r *world.Replica, listening func()) error {
-	settings, err := Load(r.ConfigFile())
+	settings, err := Load(r.ConfigFile(), nil)
 	if err != nil {
 		return err
 	}
@@ -98,7 +98,7 @@ func (m *testCA) configure(lines ...string) {
 
 func (m *testCA) settings(i int) *Settings {
 	m.T.Helper()
-	s, err := Load(m.Replicas[i].WriteConfig())
+	s, err := Load(m.Replicas[i].WriteConfig(), nil)
 	m.Check(err)
 	return s
 }
@@ -248,7 +248,9 @@ func (m *testCA) activeIssuer() string {
 	return must(m.document().Active(m.domain(), document.KindIssuer)).ID
 }
 
-func (m *testCA) issuerExpiry() time.Time { return m.servers[0].authority.Signing.InUse().NotAfter() }
+func (m *testCA) issuerExpiry() time.Time {
+	return m.servers[0].state.authority.Signing.InUse().NotAfter()
+}
 
 // phase returns the phase of the current rotation, or nothing.
 func (m *testCA) phase() document.Phase {
@@ -262,7 +264,7 @@ func (m *testCA) phase() document.Phase {
 func (m *testCA) leaders() (all []int) {
 	for i, s := range m.servers {
 		m.Replicas[i].Do(func() {
-			if s.authority.IsLeader() {
+			if s.state.authority.IsLeader() {
 				all = append(all, i)
 			}
 		})

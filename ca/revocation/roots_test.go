@@ -7,7 +7,6 @@ import (
 	"crypto/x509"
 	"errors"
 	"os"
-	"path/filepath"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -36,7 +35,7 @@ func (s *lockableKeys) Open(ctx context.Context, ref string) (crypto.Signer, err
 func TestRootCRL(t *testing.T) {
 	store := &lockableKeys{Store: memkeys.New()}
 	inStore := func(c *authority.Config) { c.Keys = store }
-	w := start(t, t.TempDir(), true, inStore)
+	w := start(t, true, inStore)
 	root := must(w.authority.Document().Active(td, document.KindRoot))
 	first := w.refresh()
 	if len(first.RootCRLs) != 1 || len(first.CRLs) != 1 {
@@ -45,10 +44,10 @@ func TestRootCRL(t *testing.T) {
 	crl := must(x509.ParseRevocationList(first.RootCRLs[0]))
 	issuers := must(x509.ParseRevocationList(first.CRLs[0]))
 	if err := crl.CheckSignatureFrom(must(root.X509())); err != nil || crl.Number.Cmp(issuers.Number) != 0 ||
-		crl.NextUpdate.Unix() != w.manager.listing.Until.Unix() { // the issuer's own end may cut its CRL shorter
+		crl.NextUpdate.Unix() != w.manager.numbers.listing.Until.Unix() { // the issuer's own end may cut its CRL shorter
 		t.Errorf("CRL %s until %s: %v", crl.Number, crl.NextUpdate, err)
 	}
-	if !bytes.Contains(must(os.ReadFile(filepath.Join(w.dir, "audit.jsonl"))), []byte(`"issuer":"`+root.ID+`"`)) {
+	if !bytes.Contains(must(os.ReadFile(w.replica.AuditFile)), []byte(`"issuer":"`+root.ID+`"`)) {
 		t.Error("the audit log has no record of it")
 	}
 
@@ -57,7 +56,7 @@ func TestRootCRL(t *testing.T) {
 		t.Error("a revocation used the root's key")
 	}
 	later := func(d time.Duration) [][]byte {
-		return w.manager.rootCRLs(t.Context(), w.authority.Document(), nil, time.Now().Add(d))
+		return w.manager.rootCRLs.update(t.Context(), w.authority.Document(), w.manager.numbers.listing, nil, time.Now().Add(d))
 	}
 	store.locked = root.KeyRef
 	if lists := later(crlLifetime * 2 / 3); len(lists) != 1 || !bytes.Equal(lists[0], crl.Raw) {
@@ -96,11 +95,11 @@ func (s *hangingKeys) Open(ctx context.Context, ref string) (crypto.Signer, erro
 
 func TestHangingRootKeyDoesNotBlockRevocations(t *testing.T) {
 	store := &hangingKeys{Store: memkeys.New(), release: make(chan struct{})}
-	w := start(t, t.TempDir(), true, func(c *authority.Config) { c.Keys = store })
+	w := start(t, true, func(c *authority.Config) { c.Keys = store })
 	root := must(w.authority.Document().Active(td, document.KindRoot))
 	store.hanging = root.KeyRef
 	if !process.Full() {
-		w.manager.rootWait = time.Millisecond
+		w.manager.rootCRLs.wait = time.Millisecond
 	}
 	release := sync.OnceFunc(func() { close(store.release) })
 	defer release()
@@ -108,7 +107,7 @@ func TestHangingRootKeyDoesNotBlockRevocations(t *testing.T) {
 		t.Fatalf("%d CRLs of roots and %d of issuers", len(first.RootCRLs), len(first.CRLs))
 	}
 	review := func() [][]byte {
-		return w.manager.rootCRLs(t.Context(), w.authority.Document(), nil, time.Now().Add(2*reviewEvery))
+		return w.manager.rootCRLs.update(t.Context(), w.authority.Document(), w.manager.numbers.listing, nil, time.Now().Add(2*reviewEvery))
 	}
 	leaf := w.issue(web, "a")
 	w.revoke(document.Predicate{Serial: serial(leaf)})
@@ -117,7 +116,7 @@ func TestHangingRootKeyDoesNotBlockRevocations(t *testing.T) {
 	}
 
 	release()
-	<-w.manager.roots[root.ID].attempt.done
+	<-w.manager.rootCRLs.byID[root.ID].attempt.done
 	if lists := review(); len(lists) != 1 || store.opened.Load() != 1 {
 		t.Errorf("%d CRLs of roots after %d uses of the key; want the late one", len(lists), store.opened.Load())
 	}

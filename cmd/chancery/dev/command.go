@@ -15,6 +15,7 @@ import (
 
 	"github.com/chancery-project/chancery/admin/cli"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/server"
 )
 
 // flags are the flags of `chancery dev`.
@@ -26,7 +27,7 @@ type flags struct {
 }
 
 // Command returns `chancery dev`.
-func Command() *cobra.Command {
+func Command(extensions []server.Extension) *cobra.Command {
 	var f flags
 	cmd := &cobra.Command{
 		Use: "dev [flags]", Args: cli.NoArgs,
@@ -41,7 +42,8 @@ func Command() *cobra.Command {
 				level = slog.LevelInfo
 			}
 			d := &dev{
-				flags: f, out: cmd.OutOrStdout(), pickListen: !cmd.Flags().Changed("listen"),
+				extensions: extensions,
+				flags:      f, out: cmd.OutOrStdout(), pickListen: !cmd.Flags().Changed("listen"),
 				pickMetrics: !cmd.Flags().Changed("metrics"),
 				logger:      slog.New(slog.NewTextHandler(cmd.ErrOrStderr(), &slog.HandlerOptions{Level: level})),
 			}

@@ -38,24 +38,23 @@ var typos = []struct{ kind, spec, right, wrong string }{
 }
 
 func TestCluster(t *testing.T) {
-	w := newWorld(t)
+	k := newWebhookCluster(t)
 	var valid, mistyped string
 	for _, x := range typos {
 		valid += manifest(x.kind, "valid", x.spec)
 		mistyped += manifest(x.kind, "typo", strings.Replace(x.spec, x.right, x.wrong, 1))
 	}
 	// No server answers yet, as right after an install.
-	w.must(t, strings.ReplaceAll(mistyped, "name: typo", "name: early")+
+	k.Apply(t, strings.ReplaceAll(mistyped, "name: typo", "name: early")+
 		virtualServiceCRD+
-		manifest("AuthorizationPolicy", "warned", "{action: DENY, rules: [{to: [{operation: {paths: [/a]}}]}]}"),
-		"apply", "-f", "-")
-	w.must(t, "", "wait", "--for", "condition=Established", "crd/sidecars.networking.istio.io")
-	w.must(t, "", "get", "pa,ap,ra,dr,se,we")
-	t.Run("misspelled injection labels give warnings", w.testInjectionWarnings)
-	others := w.watches(t)
-	w.restart(t)
+		manifest("AuthorizationPolicy", "warned", "{action: DENY, rules: [{to: [{operation: {paths: [/a]}}]}]}"))
+	k.Kubectl(t, "wait", "--for", "condition=Established", "crd/sidecars.networking.istio.io").Must()
+	k.Kubectl(t, "get", "pa,ap,ra,dr,se,we").Must()
+	t.Run("misspelled injection labels give warnings", k.testInjectionWarnings)
+	others := k.watches(t)
+	k.restart(t)
 	process.Eventually(t, timeout, "the server watches each kind once", func() error {
-		all := w.watches(t)
+		all := k.watches(t)
 		for _, resource := range []string{"services", "namespaces", "endpointslices", "serviceentries", "sidecars"} {
 			if own := all[resource] - others[resource]; own != 1 {
 				return fmt.Errorf("it has %d watches of %s", own, resource)
@@ -64,17 +63,19 @@ func TestCluster(t *testing.T) {
 		return nil
 	})
 
-	t.Run("injected pods are admitted", w.testInjection)
-	t.Run("injected pods keep their QoS class", w.testQoS)
+	t.Run("injected pods are admitted", k.testInjection)
+	t.Run("injected pods keep their QoS class", k.testQoS)
 	t.Run("typos are rejected", func(t *testing.T) {
 		process.Eventually(t, timeout, "the API server calls the webhook", func() error {
 			first, _, _ := strings.Cut(mistyped, "\n---")
-			if _, err := w.kubectl(t, first, "apply", "--dry-run=server", "-f", "-"); err == nil {
+			apply := k.Kubectl(t, "apply", "--dry-run=server", "-f", "-").WithInput(first)
+			if _, err := apply.CombinedOutput(); err == nil {
 				return errors.New("a typo is admitted")
 			}
 			return nil
 		})
-		out, _ := w.kubectl(t, mistyped+manifest("PeerAuthentication", "stray", "{}, Spec: {}"), "apply", "-f", "-")
+		stray := manifest("PeerAuthentication", "stray", "{}, Spec: {}")
+		out, _ := k.Kubectl(t, "apply", "-f", "-").WithInput(mistyped + stray).CombinedOutput()
 		lines := strings.Split(out, "\n")
 		for _, x := range typos {
 			if !slices.ContainsFunc(lines, func(s string) bool {
@@ -87,10 +88,10 @@ func TestCluster(t *testing.T) {
 			t.Errorf("kubectl printed:\n%s", out)
 		}
 		// Istio's API server drops an unknown field for a client that is not strict, such as Helm.
-		w.must(t, manifest("ServiceEntry", "lenient", "{hosts: [a.example.com], extra: 1}"),
-			"create", "--dry-run=server", "--validate=false", "-f", "-")
-		out = w.must(t, valid+manifest("AuthorizationPolicy", "custom", "{action: CUSTOM, provider: {name: x}, rules: [{}]}"),
-			"apply", "-f", "-")
+		k.Kubectl(t, "create", "--dry-run=server", "--validate=false", "-f", "-").
+			WithInput(manifest("ServiceEntry", "lenient", "{hosts: [a.example.com], extra: 1}")).Must()
+		out = k.Apply(t, valid+manifest("AuthorizationPolicy", "custom",
+			"{action: CUSTOM, provider: {name: x}, rules: [{}]}"))
 		for _, warning := range []string{"Warning: custom: spec.provider.name", "denies only calls to external services"} {
 			if !strings.Contains(out, warning) {
 				t.Errorf("no warning %q in:\n%s", warning, out)
@@ -98,15 +99,15 @@ func TestCluster(t *testing.T) {
 		}
 	})
 
-	t.Run("authors hear what cannot be honored", w.testUnhonored)
-	t.Run("only routes that protect a host are reported", w.testVirtualServices)
+	t.Run("authors hear what cannot be honored", k.testUnhonored)
+	t.Run("only routes that protect a host are reported", k.testVirtualServices)
 
 	events := func(t *testing.T) {
 		for _, x := range typos {
-			w.awaitEvent(t, x.kind, "early", x.wrong)
+			k.awaitEvent(t, x.kind, "early", x.wrong)
 		}
-		w.awaitEvent(t, "AuthorizationPolicy", "early", "Closed: ")
-		w.awaitEvent(t, "AuthorizationPolicy", "warned", "ValidWithWarnings: ")
+		k.awaitEvent(t, "AuthorizationPolicy", "early", "Closed: ")
+		k.awaitEvent(t, "AuthorizationPolicy", "warned", "ValidWithWarnings: ")
 	}
 	t.Run("stored objects get Events", events)
 
@@ -116,18 +117,18 @@ func TestCluster(t *testing.T) {
 			large += manifest("ServiceEntry", fmt.Sprint("large-", i), "{hosts: [a.example.com], workloadSelector: "+
 				"{labels: {a: b}}, ports: [{number: 80, name: "+strings.Repeat("x", 1100_000)+"}]}")
 		}
-		w.must(t, large, "create", "-f", "-")
-		w.awaitStatus(t, "mesh", "default/large-3", true)
-		w.awaitEvent(t, "ServiceEntry", "large-3", "quota")
-		w.must(t, "", "delete", "serviceentry", "large-0")
-		w.awaitStatus(t, "mesh", "default/large-3", false)
+		k.Create(t, large)
+		k.awaitStatus(t, "mesh", "default/large-3", true)
+		k.awaitEvent(t, "ServiceEntry", "large-3", "quota")
+		k.Kubectl(t, "delete", "serviceentry", "large-0").Must()
+		k.awaitStatus(t, "mesh", "default/large-3", false)
 	})
 
 	t.Run("no object stops a watch or a list", func(t *testing.T) {
-		w.must(t, "", "delete", "validatingwebhookconfiguration", "chancery-policy")
-		w.must(t, "", "patch", "crd", "authorizationpolicies.security.istio.io", "destinationrules.networking.istio.io",
+		k.Kubectl(t, "delete", "validatingwebhookconfiguration", "chancery-policy").Must()
+		k.Kubectl(t, "patch", "crd", "authorizationpolicies.security.istio.io", "destinationrules.networking.istio.io",
 			"serviceentries.networking.istio.io", "--type", "json", "-p", `[{"op": "add", "value": true,
-			"path": "/spec/versions/0/schema/openAPIV3Schema/x-kubernetes-preserve-unknown-fields"}]`)
+			"path": "/spec/versions/0/schema/openAPIV3Schema/x-kubernetes-preserve-unknown-fields"}]`).Must()
 		kinds := map[string]string{
 			"AuthorizationPolicy": "authorizationpolicies", "DestinationRule": "destinationrules",
 			"ServiceEntry": "serviceentries",
@@ -140,20 +141,20 @@ func TestCluster(t *testing.T) {
 				body := fmt.Appendf(nil, `{%s, "apiVersion": %q, "kind": %q, "metadata": {"name": "stray-%d"},
 					"spec": {"hosts": 1}}`, stray, versions[kind], kind, i)
 				process.Eventually(t, timeout, "the CRD keeps unknown fields", func() error {
-					_, err := w.Client.RESTClient().Post().AbsPath("/apis", versions[kind], "namespaces/default", resource).
+					_, err := k.Client.RESTClient().Post().AbsPath("/apis", versions[kind], "namespaces/default", resource).
 						Param("fieldValidation", "Strict").Body(body).DoRaw(t.Context())
 					return err
 				})
 			}
 		}
 		for kind := range kinds {
-			w.awaitEvent(t, kind, "stray-3", "hosts")
+			k.awaitEvent(t, kind, "stray-3", "hosts")
 		}
-		w.restart(t)
-		w.awaitStatus(t, "policy", "default/stray-3", true)
-		w.awaitStatus(t, "mesh", "default/stray-3", true)
-		w.must(t, manifest("DestinationRule", "last", "{hosts: 1}"), "create", "-f", "-")
-		w.awaitEvent(t, "DestinationRule", "last", "hosts")
+		k.restart(t)
+		k.awaitStatus(t, "policy", "default/stray-3", true)
+		k.awaitStatus(t, "mesh", "default/stray-3", true)
+		k.Create(t, manifest("DestinationRule", "last", "{hosts: 1}"))
+		k.awaitEvent(t, "DestinationRule", "last", "hosts")
 		events(t) // the restarted server has added none
 	})
 }
@@ -173,19 +174,19 @@ spec:
 ---
 `
 
-func (w *world) testVirtualServices(t *testing.T) {
+func (k *webhookCluster) testVirtualServices(t *testing.T) {
 	for _, port := range []string{"443", "80"} {
 		route := "{match: [{port: 80}], route: [{destination: {host: a.test, port: {number: " + port + "}}}]}"
 		object := "{apiVersion: networking.istio.io/v1alpha3, kind: VirtualService, metadata: {name: a}, " +
 			"spec: {hosts: [a.test], http: [" + route + "]}}"
-		applied := w.must(t, object, "apply", "-f", "-")
-		checked, _ := w.chancery("policy", "check", "--kubeconfig", w.AdminKubeconfig, "-o", "json")
+		applied := k.Apply(t, object)
+		checked, _ := k.Admin(t, "policy", "check", "--kubeconfig", k.AdminKubeconfig, "-o", "json").CombinedOutput()
 		asWanted := func(out string) bool { return strings.Contains(out, "Chancery does not implement") == (port == "443") }
 		if !asWanted(applied) || !asWanted(checked) {
 			t.Errorf("a route to port %s gives:\n%s\n%s", port, applied, checked)
 		}
 		process.Eventually(t, timeout, "the finding follows the route", func() error {
-			if out, _ := w.chancery("status", "-o", "json"); !asWanted(out) {
+			if out, _ := k.Admin(t, "status", "-o", "json").CombinedOutput(); !asWanted(out) {
 				return errors.New(out)
 			}
 			return nil
@@ -193,7 +194,7 @@ func (w *world) testVirtualServices(t *testing.T) {
 	}
 }
 
-func (w *world) testUnhonored(t *testing.T) {
+func (k *webhookCluster) testUnhonored(t *testing.T) {
 	objects := manifest("Sidecar", "closed", "{outboundTrafficPolicy: {mode: REGISTRY_ONLY}}") +
 		manifest("AuthorizationPolicy", "admin", "{rules: [{to: [{operation: {notHosts: ['*:8443']}}]}]}") +
 		manifest("ServiceEntry", "bank", "{hosts: [bank.test], ports: [{name: http, number: 80}]}") +
@@ -206,11 +207,11 @@ func (w *world) testUnhonored(t *testing.T) {
 {apiVersion: v1, kind: Service, metadata: {name: ports}, spec: {selector: {app: ports}, ports: [{port: 80, targetPort: 8080}]}}
 `
 	objects = strings.ReplaceAll(objects, "networking.istio.io/v1,", "networking.istio.io/v1alpha3,")
-	applied := w.must(t, objects, "apply", "-f", "-")
-	checked, _ := w.chancery("policy", "check", "--kubeconfig", w.AdminKubeconfig, "-o", "json")
+	applied := k.Apply(t, objects)
+	checked, _ := k.Admin(t, "policy", "check", "--kubeconfig", k.AdminKubeconfig, "-o", "json").CombinedOutput()
 	wanted := []string{"enforceRegistryOnly is false", "writing another port", "can serve other namespaces", "refuse plain HTTP"}
 	process.Eventually(t, timeout, "the check of the server warns too", func() error {
-		out, _ := w.chancery("policy", "check", "-o", "json")
+		out, _ := k.Admin(t, "policy", "check", "-o", "json").CombinedOutput()
 		lacks := func(want string) bool { return !strings.Contains(out, want) }
 		if slices.ContainsFunc(wanted, lacks) || lacks("listens on port 80;") || !lacks("port 9090") || !lacks("not checked") {
 			return errors.New(out)
@@ -222,10 +223,10 @@ func (w *world) testUnhonored(t *testing.T) {
 			t.Errorf("kubectl or the check lacks %q:\n%s\n%s", want, applied, checked)
 		}
 	}
-	w.awaitEvent(t, "Sidecar", "closed", "is not enforced")
+	k.awaitEvent(t, "Sidecar", "closed", "is not enforced")
 	for _, exists := range []bool{true, false} {
 		process.Eventually(t, timeout, "the finding follows the Sidecar", func() error {
-			out, _ := w.chancery("status", "-o", "json")
+			out, _ := k.Admin(t, "status", "-o", "json").CombinedOutput()
 			blank := strings.Contains(out, "mesh.passthrough on line 11, so true applies") &&
 				strings.Contains(out, "policy.pathNormalization on line 9")
 			if strings.Contains(out, "Sidecar default/closed") != exists || !blank || strings.Contains(out, "cannot read") {
@@ -233,7 +234,7 @@ func (w *world) testUnhonored(t *testing.T) {
 			}
 			return nil
 		})
-		w.must(t, objects, "delete", "--ignore-not-found", "-f", "-")
+		k.Kubectl(t, "delete", "--ignore-not-found", "-f", "-").WithInput(objects).Must()
 	}
 }
 

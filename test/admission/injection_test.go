@@ -75,17 +75,16 @@ func mirror(w http.ResponseWriter, r *http.Request) {
 	json.NewEncoder(w).Encode(review)
 }
 
-func (w *world) testInjection(t *testing.T) {
+func (k *webhookCluster) testInjection(t *testing.T) {
 	hook := httptest.NewTLSServer(http.HandlerFunc(mirror))
 	defer hook.Close()
 	root := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: hook.Certificate().Raw})
-	w.must(t, fmt.Sprintf(mirrorWebhook, hook.URL, base64.StdEncoding.EncodeToString(root))+
+	k.Create(t, fmt.Sprintf(mirrorWebhook, hook.URL, base64.StdEncoding.EncodeToString(root))+
 		fmt.Sprintf(tenant, "quota", "")+
-		fmt.Sprintf(tenant, "ranged", "{type: Container, default: {cpu: 200m}, max: {memory: 256Mi}}"),
-		"create", "-f", "-")
+		fmt.Sprintf(tenant, "ranged", "{type: Container, default: {cpu: 200m}, max: {memory: 256Mi}}"))
 	var pod corev1.Pod
 	check(t, yaml.Unmarshal([]byte(restrictedPod), &pod))
-	core := w.Client.CoreV1()
+	core := k.Client.CoreV1()
 	for namespace, want := range map[string]string{"quota": "500m 512Mi", "ranged": "200m 256Mi"} {
 		// The quota takes effect with its status, which no controller writes here.
 		_, err := core.ResourceQuotas(namespace).Patch(t.Context(), "team", types.MergePatchType,
@@ -134,12 +133,12 @@ func (w *world) testInjection(t *testing.T) {
 
 	pod.Annotations = map[string]string{"chancery.dev/proxy-cpu": "1"}
 	pod.Name = "annotated"
-	w.awaitWarning(t, "/api/v1/namespaces/quota/pods", pod, `"chancery.dev/proxy-cpu" is unknown`)
+	k.awaitWarning(t, "/api/v1/namespaces/quota/pods", pod, `"chancery.dev/proxy-cpu" is unknown`)
 }
 
 // testInjectionWarnings needs no server.
-func (w *world) testInjectionWarnings(t *testing.T) {
-	w.must(t, "", "create", "serviceaccount", "default")
+func (k *webhookCluster) testInjectionWarnings(t *testing.T) {
+	k.Kubectl(t, "create", "serviceaccount", "default").Must()
 	const (
 		spec     = "spec: {restartPolicy: %s, containers: [{name: a, image: a}]}"
 		selector = "selector: {matchExpressions: [{key: absent, operator: DoesNotExist}]}"
@@ -158,7 +157,7 @@ func (w *world) testInjectionWarnings(t *testing.T) {
 		t.Helper()
 		var object any
 		check(t, yaml.Unmarshal([]byte(text), &object))
-		w.awaitWarning(t, path, object, want)
+		k.awaitWarning(t, path, object, want)
 	}
 	for path, object := range objects {
 		for _, c := range [][2]string{
@@ -181,12 +180,12 @@ func (w *world) testInjectionWarnings(t *testing.T) {
 }
 
 // awaitWarning waits until an object is admitted with one warning that contains want, or with none if that is empty.
-func (w *world) awaitWarning(t *testing.T, path string, object any, want string) {
+func (k *webhookCluster) awaitWarning(t *testing.T, path string, object any, want string) {
 	t.Helper()
 	data, err := json.Marshal(object)
 	check(t, err)
 	process.Eventually(t, timeout, fmt.Sprintf("%s gets the warning %q", data, want), func() error {
-		result := w.Client.RESTClient().Post().AbsPath(path).Param("dryRun", "All").
+		result := k.Client.RESTClient().Post().AbsPath(path).Param("dryRun", "All").
 			SetHeader("Content-Type", "application/json").WarningHandler(rest.NoWarnings{}).Body(data).Do(t.Context())
 		check(t, result.Error())
 		got := result.Warnings()

@@ -10,10 +10,10 @@ import (
 )
 
 // testQoS has the API server validate and classify each pod, without and with a proxy.
-func (w *world) testQoS(t *testing.T) {
-	w.must(t, `{apiVersion: v1, kind: Namespace, metadata: {name: qos}}
+func (k *webhookCluster) testQoS(t *testing.T) {
+	k.Create(t, `{apiVersion: v1, kind: Namespace, metadata: {name: qos}}
 ---
-{apiVersion: v1, kind: ServiceAccount, metadata: {name: default, namespace: qos}}`, "create", "-f", "-")
+{apiVersion: v1, kind: ServiceAccount, metadata: {name: default, namespace: qos}}`)
 	for _, c := range []struct{ pod, container string }{
 		{"null", "limits: {cpu: 4, memory: 8Gi}"},
 		{"null", "requests: {cpu: 1}, limits: {cpu: 4, memory: 8Gi}"},
@@ -30,7 +30,7 @@ func (w *world) testQoS(t *testing.T) {
 			check(t, yaml.Unmarshal(fmt.Appendf(nil, `{metadata: {name: a, labels: {chancery.dev/inject: %s}},
  spec: {resources: %s, containers: [{name: a, image: a, resources: {%s}, readinessProbe: {tcpSocket: {port: 80}}}]}}`,
 				label, c.pod, c.container), &pod))
-			got, err := w.Client.CoreV1().Pods("qos").Create(t.Context(), &pod,
+			got, err := k.Client.CoreV1().Pods("qos").Create(t.Context(), &pod,
 				metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}})
 			if err != nil {
 				t.Fatalf("%+v, injection %s: %v", c, label, err)

@@ -2,46 +2,31 @@ package admission
 
 import (
 	"fmt"
-	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 
-	authenticationv1 "k8s.io/api/authentication/v1"
-	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
-
-	"github.com/chancery-project/chancery/internal/testenv"
-	"github.com/chancery-project/chancery/test/apiserver"
+	"github.com/chancery-project/chancery/test/installation"
 	"github.com/chancery-project/chancery/test/process"
 )
 
 // The chart has its default values here, so there is no mesh.
 func TestMistakesWithAVolumeAreNamed(t *testing.T) {
-	process.SkipShort(t)
-	dir, err := os.MkdirTemp("", "adm")
-	check(t, err)
-	t.Cleanup(func() { os.RemoveAll(dir) })
-	w := &world{Server: apiserver.Start(t, ""), dir: dir, bin: testenv.Binary(t)}
+	k := installation.NewCluster(t)
 	hook := process.FreeAddr(t)
 	if config := render(t, "", "server"); !strings.Contains(config, "chancery-policy.default.svc") ||
 		!strings.Contains(config, "name: webhook") {
 		t.Error("the servers lack the webhook's name or port")
 	}
-	w.must(t, strings.ReplaceAll(render(t, "", "rbac", "webhook"),
+	k.Create(t, strings.ReplaceAll(render(t, "", "rbac", "webhook"),
 		`service: {namespace: "default", name: chancery-policy, path: /validate}`,
-		"url: https://"+strings.Replace(hook, "127.0.0.1", "localhost", 1)+"/validate"), "create", "-f", "-")
-	token, err := w.RequestToken(t.Context(), "default", "chancery", authenticationv1.TokenRequestSpec{})
-	check(t, err)
-	check(t, w.WriteKubeconfig(filepath.Join(dir, "kubeconfig"), &clientcmdapi.AuthInfo{Token: token}))
-	check(t, os.WriteFile(filepath.Join(dir, "server.yaml"), fmt.Appendf(nil, `{trustDomain: cluster.local,
+		"url: https://"+strings.Replace(hook, "127.0.0.1", "localhost", 1)+"/validate"))
+	k.WriteServerKubeconfig(t, "default")
+	k.Write(t, "server.yaml", fmt.Sprintf(`{trustDomain: cluster.local,
   listen: "127.0.0.1:0", metrics: "127.0.0.1:0", serverNames: [localhost], state: {sqlite: state.db},
   auditLog: audit.jsonl, clusters: [{name: c, issuer: %q, audiences: [chancery], kubeconfig: kubeconfig}],
-  policy: {clusters: [{name: c, status: none}], webhook: {listen: %q}}}`, w.Issuer, hook), 0o600))
-	_, err = w.chancery("authority", "init")
-	check(t, err)
-	w.server = process.Start(t, process.Config{
-		Name: "server", Path: w.bin, Args: []string{"server", "-c", "server.yaml"}, Dir: dir,
-	})
+  policy: {clusters: [{name: c, status: none}], webhook: {listen: %q}}}`, k.Issuer, hook))
+	k.InitAuthority(t)
+	server := k.Start(t, "server", "server.yaml")
 
 	spec := func(attributes, image, mount string) string {
 		return fmt.Sprintf(`{nodeName: n1, serviceAccountName: chancery, restartPolicy: RESTART,
@@ -60,7 +45,7 @@ func TestMistakesWithAVolumeAreNamed(t *testing.T) {
 	}
 	subPath := spec("files: pem", "app", ", subPath: svid.pem")
 	process.Eventually(t, timeout, "the webhook answers", func() error {
-		out := w.must(t, object("Pod", "first", subPath), "create", "--dry-run=server", "-f", "-")
+		out := k.Kubectl(t, "create", "--dry-run=server", "-f", "-").WithInput(object("Pod", "first", subPath)).Must()
 		if !strings.Contains(out, "Warning: first: ") {
 			return fmt.Errorf("kubectl says %s", out)
 		}
@@ -83,26 +68,26 @@ func TestMistakesWithAVolumeAreNamed(t *testing.T) {
 		}
 		for _, kind := range []string{"Pod", "Deployment", "CronJob"} {
 			manifest := object(kind, name, c.spec)
-			says("kubectl", w.must(t, manifest, "create", "-f", "-"), "Warning: ")
-			out, err := run(manifest, w.bin, "policy", "check", "--allow-empty", "-")
-			check(t, err)
+			says("kubectl", k.Create(t, manifest), "Warning: ")
+			out := k.Command(t, "policy", "check", "--allow-empty", "-").WithInput(manifest).Must()
 			says("policy check", out, "warning reading")
 		}
-		out, _ := w.chancery("why", "default/"+name) // no pod has an agent
+		out, _ := k.Admin(t, "why", "default/"+name).CombinedOutput() // no pod has an agent
 		says("why", out, "PROBLEM  volume")
 	}
-	out, err := run("", w.bin, "policy", "check", "--kubeconfig", w.AdminKubeconfig)
+	out, err := k.Command(t, "policy", "check", "--kubeconfig", k.AdminKubeconfig).CombinedOutput()
 	if err != nil || !strings.Contains(out, "default/subpath: volume") || !strings.Contains(out, " 5 warnings") {
 		t.Errorf("policy check of the cluster: %v: %s", err, out)
 	}
 
 	// From here on, every call of the webhook fails.
-	w.server.Kill()
-	w.must(t, object("Pod", "unwarned", subPath), "create", "-f", "-")
-	w.must(t, "", "patch", "validatingwebhookconfiguration", "chancery-policy", "--type", "json", "-p",
-		`[{"op": "replace", "path": "/webhooks/0/failurePolicy", "value": "Fail"}]`)
+	server.Kill()
+	k.Create(t, object("Pod", "unwarned", subPath))
+	k.Kubectl(t, "patch", "validatingwebhookconfiguration", "chancery-policy", "--type", "json", "-p",
+		`[{"op": "replace", "path": "/webhooks/0/failurePolicy", "value": "Fail"}]`).Must()
 	process.Eventually(t, timeout, "a call refuses the pod", func() error {
-		out, err := w.kubectl(t, object("Pod", "sent", subPath), "create", "--dry-run=server", "-f", "-")
+		out, err := k.Kubectl(t, "create", "--dry-run=server", "-f", "-").
+			WithInput(object("Pod", "sent", subPath)).CombinedOutput()
 		if err == nil {
 			return fmt.Errorf("kubectl says %s", out)
 		}
@@ -114,7 +99,7 @@ func TestMistakesWithAVolumeAreNamed(t *testing.T) {
 		"{serviceAccountName: chancery, restartPolicy: RESTART, containers: [{name: app, image: app}]}",
 	} {
 		for _, kind := range []string{"Pod", "Deployment", "CronJob"} {
-			w.must(t, object(kind, "unsent", unsent), "create", "--dry-run=server", "-f", "-")
+			k.Kubectl(t, "create", "--dry-run=server", "-f", "-").WithInput(object(kind, "unsent", unsent)).Must()
 		}
 	}
 }

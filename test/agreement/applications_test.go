@@ -31,8 +31,8 @@ import (
 // nginx nor Flask reads as a restricted call. The client speaks HTTP/2, which can carry a method in any case.
 func TestNoSpellingReachesAnApplication(t *testing.T) {
 	binary := process.Tool(t, "envoy")
-	w := newWorld(t)
-	config := &bootstrapv3.Bootstrap{StaticResources: w.static(t)}
+	b := newTestbed(t)
+	config := &bootstrapv3.Bootstrap{StaticResources: b.static(t)}
 	for name, at := range startApplications(t) {
 		config.StaticResources.Clusters = append(config.StaticResources.Clusters, clusterLike(config, name, at))
 	}
@@ -42,7 +42,7 @@ func TestNoSpellingReachesAnApplication(t *testing.T) {
 		all[n] = newRestriction(r, n)
 		config.StaticResources.Listeners = append(config.StaticResources.Listeners, applicationListener(t, all[n], n))
 	}
-	w.start(t, binary, config)
+	b.start(t, binary, config)
 	h2 := &http.Transport{Protocols: new(http.Protocols)}
 	h2.Protocols.SetUnencryptedHTTP2(true)
 	defer h2.CloseIdleConnections()

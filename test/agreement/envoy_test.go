@@ -60,18 +60,18 @@ func TestInvariant9RealEnvoy(t *testing.T) { process.EachEnvoy(t, agreesWithEnvo
 
 func agreesWithEnvoy(t *testing.T, tool string) {
 	path := process.Tool(t, tool)
-	w := newWorld(t)
-	config := &bootstrapv3.Bootstrap{StaticResources: w.static(t)}
+	b := newTestbed(t)
+	config := &bootstrapv3.Bootstrap{StaticResources: b.static(t)}
 	policies := 0
 	for _, capability := range []policy.Capability{policy.HTTP, policy.TCP} {
 		protocol := map[policy.Capability]envoy.Protocol{policy.HTTP: envoy.ProtocolHTTP, policy.TCP: envoy.ProtocolTCP}[capability]
 		for _, c := range casesFor(t, tool, capability) {
 			policies += len(c.Set.Authorizations)
-			config.StaticResources.Listeners = append(config.StaticResources.Listeners, w.listeners(t, c, protocol)...)
+			config.StaticResources.Listeners = append(config.StaticResources.Listeners, b.listeners(t, c, protocol)...)
 		}
 	}
 	started := time.Now()
-	w.start(t, path, config)
+	b.start(t, path, config)
 	fmt.Printf("real Envoy: %d listeners of %d policies, ready after %v\n", len(config.StaticResources.Listeners), policies, time.Since(started).Round(time.Millisecond))
 	for _, capability := range []policy.Capability{policy.HTTP, policy.TCP} {
 		name := fmt.Sprintf("real Envoy %s", capability)
@@ -82,7 +82,7 @@ func agreesWithEnvoy(t *testing.T, tool string) {
 			if len(all) < 200 && tool != process.OldestEnvoy {
 				t.Fatalf("only %d sets", len(all))
 			}
-			got := w.askAll(all)
+			got := b.askAll(all)
 			var n tally
 			bad := 0
 			for i, c := range all {
@@ -137,8 +137,8 @@ func casesFor(t *testing.T, tool string, capability policy.Capability) (out []po
 	return out
 }
 
-// world is what the real Envoy and its clients share.
-type world struct {
+// testbed is what the real Envoy and its clients share.
+type testbed struct {
 	dir    string
 	roots  *x509.CertPool
 	certs  map[string]tls.Certificate // by SPIFFE ID
@@ -149,9 +149,9 @@ type world struct {
 	asZtunnel bool
 }
 
-func newWorld(t *testing.T) *world {
+func newTestbed(t *testing.T) *testbed {
 	t.Helper()
-	w := &world{dir: t.TempDir(), certs: map[string]tls.Certificate{}, roots: x509.NewCertPool()}
+	b := &testbed{dir: t.TempDir(), certs: map[string]tls.Certificate{}, roots: x509.NewCertPool()}
 	key := pkitest.NewKey()
 	template := func(n int64) *x509.Certificate {
 		return &x509.Certificate{
@@ -172,8 +172,8 @@ func newWorld(t *testing.T) *world {
 	if ca, err = x509.ParseCertificate(der); err != nil {
 		t.Fatal(err)
 	}
-	w.caPEM = pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})
-	w.roots.AddCert(ca)
+	b.caPEM = pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})
+	b.roots.AddCert(ca)
 	issue := func(id string) tls.Certificate {
 		leaf := template(2)
 		u, err := url.Parse(id)
@@ -189,16 +189,16 @@ func newWorld(t *testing.T) *world {
 		return tls.Certificate{Certificate: [][]byte{der}, PrivateKey: k}
 	}
 	for _, id := range policytest.IDs() {
-		w.certs[id.String()] = issue(id.String())
+		b.certs[id.String()] = issue(id.String())
 	}
-	w.server = issue("spiffe://cluster.local/ns/foo/sa/web")
-	w.authz = w.provider(t)
-	return w
+	b.server = issue("spiffe://cluster.local/ns/foo/sa/web")
+	b.authz = b.provider(t)
+	return b
 }
 
 // provider starts a gRPC external authorizer and returns its address. It allows requests with "x-ext: allow", and
 // connections from addresses whose last octet is even.
-func (w *world) provider(t *testing.T) string {
+func (b *testbed) provider(t *testing.T) string {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -240,20 +240,20 @@ func inline(data []byte) *corev3.DataSource {
 }
 
 // static returns the secrets that the compiled listeners refer to, and the providers' clusters.
-func (w *world) static(t *testing.T) *bootstrapv3.Bootstrap_StaticResources {
+func (b *testbed) static(t *testing.T) *bootstrapv3.Bootstrap_StaticResources {
 	t.Helper()
-	der, err := x509.MarshalPKCS8PrivateKey(w.server.PrivateKey)
+	der, err := x509.MarshalPKCS8PrivateKey(b.server.PrivateKey)
 	if err != nil {
 		t.Fatal(err)
 	}
 	out := &bootstrapv3.Bootstrap_StaticResources{Secrets: []*tlsv3.Secret{
 		{Name: "default", Type: &tlsv3.Secret_TlsCertificate{TlsCertificate: &tlsv3.TlsCertificate{
-			CertificateChain: inline(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: w.server.Certificate[0]})),
+			CertificateChain: inline(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: b.server.Certificate[0]})),
 			PrivateKey:       inline(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der})),
 		}}},
-		{Name: "ROOTCA", Type: &tlsv3.Secret_ValidationContext{ValidationContext: &tlsv3.CertificateValidationContext{TrustedCa: inline(w.caPEM)}}},
+		{Name: "ROOTCA", Type: &tlsv3.Secret_ValidationContext{ValidationContext: &tlsv3.CertificateValidationContext{TrustedCa: inline(b.caPEM)}}},
 	}}
-	at := netip.MustParseAddrPort(w.authz)
+	at := netip.MustParseAddrPort(b.authz)
 	for _, name := range []string{"outbound|9000||authz.foo.svc.cluster.local", "outbound|9001||other.foo.svc.cluster.local"} {
 		out.Clusters = append(out.Clusters, &clusterv3.Cluster{
 			Name: name, ConnectTimeout: durationpb.New(5 * time.Second), ClusterDiscoveryType: &clusterv3.Cluster_Type{Type: clusterv3.Cluster_STATIC},
@@ -280,7 +280,7 @@ func address(a netip.AddrPort) *corev3.Address {
 
 // listeners returns the compiled listeners that a case's requests use, with their surroundings replaced: the workload
 // is a fixed response or an echo, secrets are static, and metadata comes from a header or the PROXY protocol.
-func (w *world) listeners(t *testing.T, c policytest.Case, p envoy.Protocol) (all []*listenerv3.Listener) {
+func (b *testbed) listeners(t *testing.T, c policytest.Case, p envoy.Protocol) (all []*listenerv3.Listener) {
 	t.Helper()
 	e, err := policy.NewEffective(c.Set)
 	if err != nil {
@@ -354,13 +354,13 @@ func workload(t *testing.T, f *listenerv3.Filter) *listenerv3.Filter {
 	return &listenerv3.Filter{Name: f.Name, ConfigType: &listenerv3.Filter_TypedConfig{TypedConfig: pack(t, &m)}}
 }
 
-func (w *world) start(t *testing.T, path string, config *bootstrapv3.Bootstrap) {
+func (b *testbed) start(t *testing.T, path string, config *bootstrapv3.Bootstrap) {
 	t.Helper()
 	data, err := protojson.Marshal(config)
 	if err != nil {
 		t.Fatal(err)
 	}
-	file := filepath.Join(w.dir, "envoy.json")
+	file := filepath.Join(b.dir, "envoy.json")
 	if err := os.WriteFile(file, data, 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -382,7 +382,7 @@ type answer struct {
 }
 
 // askAll sends the queries of all cases to Envoy, eight cases at a time.
-func (w *world) askAll(all []policytest.Case) [][]answer {
+func (b *testbed) askAll(all []policytest.Case) [][]answer {
 	out := make([][]answer, len(all))
 	var wg sync.WaitGroup
 	turns := make(chan struct{}, 8)
@@ -392,7 +392,7 @@ func (w *world) askAll(all []policytest.Case) [][]answer {
 			defer func() { <-turns }()
 			clients := map[string]*client{}
 			for _, q := range c.Queries {
-				o, err := w.ask(clients, q)
+				o, err := b.ask(clients, q)
 				out[i] = append(out[i], answer{o, err})
 			}
 			for _, c := range clients {
@@ -412,16 +412,16 @@ type client struct {
 
 const waitTimeout = 20 * time.Second
 
-func (w *world) ask(clients map[string]*client, q policytest.Query) (policy.Outcome, error) {
+func (b *testbed) ask(clients map[string]*client, q policytest.Query) (policy.Outcome, error) {
 	if q.Request == nil {
-		return w.askTCP(q)
+		return b.askTCP(q)
 	}
 	key := fmt.Sprint(q.Destination, q.Peer.ID, q.Peer.ServerName, q.Peer.Source)
 	c := clients[key]
 	err := error(nil)
 	reused := c != nil
 	if c == nil {
-		conn, err := w.dial(q)
+		conn, err := b.dial(q)
 		if err != nil {
 			return refused(err)
 		}
@@ -432,7 +432,7 @@ func (w *world) ask(clients map[string]*client, q policytest.Query) (policy.Outc
 	if err != nil {
 		c.Close()
 		if reused { // Envoy may have closed it after the previous request
-			return w.ask(clients, q)
+			return b.ask(clients, q)
 		}
 		return refused(err)
 	}
@@ -485,8 +485,8 @@ func (c *client) send(q policytest.Query) (*http.Response, error) {
 }
 
 // dial connects from the query's source address, with TLS if the query's peer uses it.
-func (w *world) dial(q policytest.Query) (net.Conn, error) {
-	if w.asZtunnel {
+func (b *testbed) dial(q policytest.Query) (net.Conn, error) {
+	if b.asZtunnel {
 		return dialAsZtunnel(q)
 	}
 	d := net.Dialer{Timeout: waitTimeout, LocalAddr: net.TCPAddrFromAddrPort(netip.AddrPortFrom(q.Peer.Source, 0))}
@@ -505,9 +505,9 @@ func (w *world) dial(q policytest.Query) (net.Conn, error) {
 	if q.Peer.ID.IsZero() && !q.PlainTLS {
 		return c, nil
 	}
-	config := &tls.Config{RootCAs: w.roots, InsecureSkipVerify: true, ServerName: q.Peer.ServerName}
+	config := &tls.Config{RootCAs: b.roots, InsecureSkipVerify: true, ServerName: q.Peer.ServerName}
 	if !q.PlainTLS {
-		config.Certificates = []tls.Certificate{w.certs[q.Peer.ID.String()]}
+		config.Certificates = []tls.Certificate{b.certs[q.Peer.ID.String()]}
 		config.NextProtos = []string{"istio-http/1.1", "istio", "http/1.1"}
 		if q.Request == nil {
 			config.NextProtos = []string{"istio-peer-exchange", "istio"}
@@ -549,8 +549,8 @@ func (e *echoed) came() bool { return len(e.first) >= 6 && e.first[0] == 22 && e
 // ping is long enough that listener filters do not wait for more data.
 const ping = "ping, and enough of it that nobody waits for more before it is looked at"
 
-func (w *world) askTCP(q policytest.Query) (policy.Outcome, error) {
-	c, err := w.dial(q)
+func (b *testbed) askTCP(q policytest.Query) (policy.Outcome, error) {
+	c, err := b.dial(q)
 	if errors.Is(err, errEchoed) {
 		c.Close()
 		return policy.Allowed, nil

@@ -29,8 +29,8 @@ func TestInvariant9Spellings(t *testing.T) {
 func agreesOnSpellings(t *testing.T, atGateway bool) {
 	process.EachEnvoy(t, func(t *testing.T, tool string) {
 		path := process.Tool(t, tool)
-		w := newWorld(t)
-		config := &bootstrapv3.Bootstrap{StaticResources: w.static(t)}
+		b := newTestbed(t)
+		config := &bootstrapv3.Bootstrap{StaticResources: b.static(t)}
 		r := rand.New(rand.NewPCG(uint64(policytest.Seed(t)), 0))
 		var all []policytest.Case
 		for _, c := range casesFor(t, tool, policy.HTTP) {
@@ -44,13 +44,13 @@ func agreesOnSpellings(t *testing.T, atGateway bool) {
 				}
 				c = respell(c, r)
 				all = append(all, c)
-				config.StaticResources.Listeners = append(config.StaticResources.Listeners, w.listeners(t, c, envoy.ProtocolHTTP)...)
+				config.StaticResources.Listeners = append(config.StaticResources.Listeners, b.listeners(t, c, envoy.ProtocolHTTP)...)
 			}
 		}
-		w.start(t, path, config)
+		b.start(t, path, config)
 		agreed := map[policy.Outcome]int{}
 		byDecoding := 0
-		for i, answers := range w.askAll(all) {
+		for i, answers := range b.askAll(all) {
 			e := effectiveOf(t, all[i].Set)
 			keeping := effectiveOf(t, asIstio(labeled(all[i].Set, gateway.KeepPathsLabel)))
 			for j, q := range all[i].Queries {

@@ -24,18 +24,18 @@ import (
 func TestInvariant9Waypoint(t *testing.T) {
 	process.EachEnvoy(t, func(t *testing.T, tool string) {
 		path := process.Tool(t, tool)
-		w := newWorld(t)
-		w.asZtunnel = true
-		config := &bootstrapv3.Bootstrap{StaticResources: w.static(t)}
+		b := newTestbed(t)
+		b.asZtunnel = true
+		config := &bootstrapv3.Bootstrap{StaticResources: b.static(t)}
 		var all []policytest.Case
 		for _, c := range slices.Concat(casesFor(t, tool, policy.HTTP), casesFor(t, tool, policy.TCP)) {
 			c = behindZtunnel(c)
 			all = append(all, c)
-			config.StaticResources.Listeners = append(config.StaticResources.Listeners, w.waypointListeners(t, c)...)
+			config.StaticResources.Listeners = append(config.StaticResources.Listeners, b.waypointListeners(t, c)...)
 		}
-		w.start(t, path, config)
+		b.start(t, path, config)
 		agreed := map[policy.Outcome]int{}
-		for i, answers := range w.askAll(all) {
+		for i, answers := range b.askAll(all) {
 			e := pkitest.Must(policy.NewEffective(all[i].Set))
 			for j, q := range all[i].Queries {
 				want := policy.Denied
@@ -69,14 +69,14 @@ func behindZtunnel(c policytest.Case) policytest.Case {
 }
 
 // waypointListeners is like listeners, with a waypoint's filters in place of TLS and a sidecar's filters.
-func (w *world) waypointListeners(t *testing.T, c policytest.Case) []*listenerv3.Listener {
+func (b *testbed) waypointListeners(t *testing.T, c policytest.Case) []*listenerv3.Listener {
 	protocol := envoy.ProtocolTCP
 	if len(c.Queries) > 0 && c.Queries[0].Request != nil {
 		protocol = envoy.ProtocolHTTP
 	}
 	compiled := pkitest.Must(envoy.Compile(pkitest.Must(policy.NewEffective(c.Set)), envoy.Options{BehindZtunnel: true}))
 	header, identify := envoy.WaypointFilters()
-	all := w.listeners(t, c, protocol)
+	all := b.listeners(t, c, protocol)
 	for _, l := range all {
 		filters := l.FilterChains[0].Filters
 		last := filters[len(filters)-1]

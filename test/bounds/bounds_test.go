@@ -48,15 +48,15 @@ type rpc struct {
 }
 
 func TestWorstRequests(t *testing.T) {
-	w := newWorld(t)
+	d := newDeployment(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 3*timeout)
 	defer cancel()
-	rpcs := w.discover(ctx)
+	rpcs := d.discover(ctx)
 	phase := func(name string, run func()) {
 		start := time.Now()
-		w.whileServing(ctx, run)
+		d.whileServing(ctx, run)
 		t.Logf("%s: %v; server %d MiB, agent %d MiB", name, time.Since(start).Round(time.Millisecond),
-			w.peakMiB(w.server), w.peakMiB(w.agent))
+			d.peakMiB(d.server), d.peakMiB(d.agent))
 	}
 	phase("discovery", func() {})
 	rounds := 1
@@ -66,15 +66,15 @@ func TestWorstRequests(t *testing.T) {
 	for range rounds {
 		phase("worst messages", func() {
 			var both sync.WaitGroup
-			both.Go(func() { w.sendWorstMessages(ctx, rpcs) })
-			both.Go(func() { w.sendWorstBodies(ctx) })
+			both.Go(func() { d.sendWorstMessages(ctx, rpcs) })
+			both.Go(func() { d.sendWorstBodies(ctx) })
 			both.Wait()
 		})
 	}
-	phase("stalled calls", func() { w.stallCalls(ctx, rpcs) })
+	phase("stalled calls", func() { d.stallCalls(ctx, rpcs) })
 	// These are Go's soft limits in containers of 256Mi and 128Mi.
-	for p, limit := range map[*process.Process]int{w.server: 192, w.agent: 96, w.machine: 96, w.csi: 96} {
-		if peak := w.peakMiB(p); peak >= limit {
+	for p, limit := range map[*process.Process]int{d.server: 192, d.agent: 96, d.machine: 96, d.csi: 96} {
+		if peak := d.peakMiB(p); peak >= limit {
 			t.Errorf("the %s took %d MiB; the limit is %d", p.Name, peak, limit)
 		}
 		if n := len(p.Log()); n > 256<<10 {
@@ -90,7 +90,7 @@ var (
 
 // discover tries every method that is linked into the program on every listener, and learns its limit from the refusal
 // of a message that is announced and never sent.
-func (w *world) discover(ctx context.Context) (all []rpc) {
+func (d *deployment) discover(ctx context.Context) (all []rpc) {
 	var methods []protoreflect.MethodDescriptor
 	for file := range protoregistry.GlobalFiles.RangeFiles {
 		for i := range file.Services().Len() {
@@ -99,7 +99,7 @@ func (w *world) discover(ctx context.Context) (all []rpc) {
 			}
 		}
 	}
-	callers := w.callers()
+	callers := d.callers()
 	found := make([][]rpc, len(callers))
 	var probes sync.WaitGroup
 	for i, c := range callers {
@@ -110,7 +110,7 @@ func (w *world) discover(ctx context.Context) (all []rpc) {
 				r := rpc{caller: c, method: fmt.Sprintf("/%s/%s", m.Parent().FullName(), m.Name()), input: m.Input()}
 				st, err := client.send(ctx, r.method, request{body: prefix(1 << 30), refused: true})
 				if err != nil {
-					w.t.Errorf("%s: %s: %v", c.name, r.method, err)
+					d.t.Errorf("%s: %s: %v", c.name, r.method, err)
 					return
 				}
 				if limit := tooLarge.FindStringSubmatch(st.Message()); limit != nil {
@@ -122,7 +122,7 @@ func (w *world) discover(ctx context.Context) (all []rpc) {
 				}
 			}
 			if len(found[i]) < 3 {
-				w.t.Errorf("%s: found only %d methods", c.name, len(found[i]))
+				d.t.Errorf("%s: found only %d methods", c.name, len(found[i]))
 			}
 		})
 	}
@@ -142,17 +142,17 @@ func (w *world) discover(ctx context.Context) (all []rpc) {
 			}
 		}
 		if r.limit > most {
-			w.t.Errorf("%s: %s reads %d bytes; the limit is %d", r.name, r.method, r.limit, most)
+			d.t.Errorf("%s: %s reads %d bytes; the limit is %d", r.name, r.method, r.limit, most)
 		}
 	}
 	if large != 2 {
-		w.t.Errorf("%d ADS methods take 8 MiB; want the server's and the agent's", large)
+		d.t.Errorf("%d ADS methods take 8 MiB; want the server's and the agent's", large)
 	}
-	w.t.Logf("%d pairs of a caller and a method", len(all))
+	d.t.Logf("%d pairs of a caller and a method", len(all))
 	return all
 }
 
-func (w *world) sendWorstMessages(ctx context.Context, rpcs []rpc) {
+func (d *deployment) sendWorstMessages(ctx context.Context, rpcs []rpc) {
 	byCaller := map[string][]rpc{}
 	for _, r := range rpcs {
 		byCaller[r.name] = append(byCaller[r.name], r)
@@ -163,7 +163,7 @@ func (w *world) sendWorstMessages(ctx context.Context, rpcs []rpc) {
 			var methods errgroup.Group
 			methods.SetLimit(16) // a listener keeps only so many connections without a credential
 			for _, r := range rpcs {
-				methods.Go(func() error { w.sendWorst(ctx, r); return nil })
+				methods.Go(func() error { d.sendWorst(ctx, r); return nil })
 			}
 			_ = methods.Wait()
 		})
@@ -171,7 +171,7 @@ func (w *world) sendWorstMessages(ctx context.Context, rpcs []rpc) {
 	callers.Wait()
 }
 
-func (w *world) sendWorst(ctx context.Context, r rpc) {
+func (d *deployment) sendWorst(ctx context.Context, r rpc) {
 	client := r.connect()
 	defer client.CloseIdleConnections()
 	limit := r.limit
@@ -186,11 +186,11 @@ func (w *world) sendWorst(ctx context.Context, r rpc) {
 		calls.Go(func() {
 			switch st, err := client.send(ctx, r.method, m); {
 			case err != nil:
-				w.t.Errorf("%s: %s: %s: %v", r.name, r.method, m.name, err)
+				d.t.Errorf("%s: %s: %s: %v", r.name, r.method, m.name, err)
 			case st.Code() == codes.OK && m.refused && !r.open && r.method != accessLogs:
-				w.t.Errorf("%s: %s: %s was accepted", r.name, r.method, m.name)
+				d.t.Errorf("%s: %s: %s was accepted", r.name, r.method, m.name)
 			case st.Code() != codes.OK && (st.Message() == "" || len(st.Message()) > 8<<10):
-				w.t.Errorf("%s: %s: %s: %v with %d bytes of text: %.200s", r.name, r.method, m.name, st.Code(),
+				d.t.Errorf("%s: %s: %s: %v with %d bytes of text: %.200s", r.name, r.method, m.name, st.Code(),
 					len(st.Message()), st.Message())
 			}
 		})
@@ -209,17 +209,17 @@ var routes = map[string][]string{
 	"policyWebhook":    {"https:/validate", "https:/"},
 }
 
-func (w *world) sendWorstBodies(ctx context.Context) {
+func (d *deployment) sendWorstBodies(ctx context.Context) {
 	pods := worstReviews("", "Pod", "containers")
 	reviews := map[string][]request{
 		"/inject":   slices.Repeat(pods, 2),
 		"/validate": slices.Repeat(worstReviews("security.istio.io", "AuthorizationPolicy", "rules"), 2),
 	}
 	var posts sync.WaitGroup
-	for name, address := range w.addresses {
+	for name, address := range d.addresses {
 		list, known := routes[name]
 		if !known {
-			w.t.Errorf("the routes of listener %q are not listed", name)
+			d.t.Errorf("the routes of listener %q are not listed", name)
 		}
 		for _, route := range list {
 			scheme, path, _ := strings.Cut(route, ":")
@@ -231,7 +231,7 @@ func (w *world) sendWorstBodies(ctx context.Context) {
 				posts.Go(func() {
 					code, text, err := caller{address: address}.post(ctx, scheme+"://localhost"+path, b.body)
 					if err != nil || text == "" || code >= 500 || (b.refused && code < 400) {
-						w.t.Errorf("%s %s: %s: %d %q, %v", name, path, b.name, code, text, err)
+						d.t.Errorf("%s %s: %s: %d %q, %v", name, path, b.name, code, text, err)
 					}
 				})
 			}
@@ -242,7 +242,7 @@ func (w *world) sendWorstBodies(ctx context.Context) {
 
 // stallCalls opens calls that stop before the end of their largest message, or subscribe and stay, until each kind has
 // been refused. Others must be served while the rest are open.
-func (w *world) stallCalls(ctx context.Context, rpcs []rpc) {
+func (d *deployment) stallCalls(ctx context.Context, rpcs []rpc) {
 	stalling, stop := context.WithCancel(ctx)
 	var calls, refusals sync.WaitGroup
 	defer calls.Wait()
@@ -276,26 +276,26 @@ func (w *world) stallCalls(ctx context.Context, rpcs []rpc) {
 		names = append(names, fmt.Sprintf("%04000d", i))
 	}
 	subscribe := framed(must(proto.Marshal(&discoveryv3.DeltaDiscoveryRequest{ResourceNamesSubscribe: names})))
-	flood(w.workload(), deltaSecrets, 200, subscribe, true)
+	flood(d.workload(), deltaSecrets, 200, subscribe, true)
 	if testenv.IsRoot() {
-		flood(caller{address: w.path("agent.sock"), uid: unlistedUID}, "/grpc.health.v1.Health/Watch", 3000, framed(nil)[:1], true)
+		flood(caller{address: d.Path("agent.sock"), uid: unlistedUID}, "/grpc.health.v1.Health/Watch", 3000, framed(nil)[:1], true)
 	}
 	refusals.Wait()
-	if err := w.served(ctx); err != nil {
-		w.t.Errorf("beside stalled calls: %v", err)
+	if err := d.served(ctx); err != nil {
+		d.t.Errorf("beside stalled calls: %v", err)
 	}
 }
 
 // whileServing checks that well-behaved clients are served for as long as run takes.
-func (w *world) whileServing(ctx context.Context, run func()) {
+func (d *deployment) whileServing(ctx context.Context, run func()) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
 		run()
 	}()
 	for {
-		if err := w.served(ctx); err != nil {
-			w.t.Error(err)
+		if err := d.served(ctx); err != nil {
+			d.t.Error(err)
 			<-done
 		}
 		select {
@@ -307,11 +307,11 @@ func (w *world) whileServing(ctx context.Context, run func()) {
 }
 
 // served gets a certificate, an SVID and a patched pod, as another host and another user than the other callers.
-func (w *world) served(ctx context.Context) error {
+func (d *deployment) served(ctx context.Context) error {
 	csr := must(x509.CreateCertificateRequest(rand.Reader, new(x509.CertificateRequest),
 		pkitest.NewKey()))
 	sign := &istio.IstioCertificateRequest{Csr: string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: csr}))}
-	server := caller{address: w.addresses["listen"], token: w.token, from: "127.0.0.1"}
+	server := caller{address: d.addresses["listen"], token: d.token, from: "127.0.0.1"}
 	for _, c := range []struct {
 		caller
 		method string
@@ -319,7 +319,7 @@ func (w *world) served(ctx context.Context) error {
 	}{
 		{server, istio.IstioCertificateService_CreateCertificate_FullMethodName, must(proto.Marshal(sign))},
 		{server, "/grpc.health.v1.Health/Check", nil},
-		{caller{address: w.path("agent.sock")}, "/SpiffeWorkloadAPI/FetchX509SVID", nil},
+		{caller{address: d.Path("agent.sock")}, "/SpiffeWorkloadAPI/FetchX509SVID", nil},
 	} {
 		client := c.connect()
 		st, err := client.send(ctx, c.method, request{body: framed(c.body)})
@@ -327,7 +327,7 @@ func (w *world) served(ctx context.Context) error {
 			return fmt.Errorf("a well-behaved call of %s: %v, %v", c.method, st, err)
 		}
 	}
-	code, text, err := caller{address: w.addresses["injectionWebhook"], from: "127.0.0.1"}.post(ctx,
+	code, text, err := caller{address: d.addresses["injectionWebhook"], from: "127.0.0.1"}.post(ctx,
 		"https://localhost/inject", review("", "Pod", `{"containers":[{"name":"app","image":"app"}]}`))
 	if code != http.StatusOK || !strings.Contains(text, `"patch"`) {
 		return fmt.Errorf("a well-behaved review: %d %s, %v", code, text, err)

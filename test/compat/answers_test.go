@@ -53,7 +53,7 @@ var questions = map[string][]string{
 // askAll starts a site's machine agent and its server, each alone, and asks them what they have.
 func (s site) askAll() map[string]map[string]string {
 	all := map[string]map[string]string{}
-	s.wrapper = nil
+	s.Wrapper = nil
 	if s.has("machine.yaml") {
 		all["machine"] = s.askMachine()
 	}
@@ -65,7 +65,7 @@ func (s site) askAll() map[string]map[string]string {
 
 func (s site) askMachine() map[string]string {
 	defer s.start("agent", "machine", "/healthz").Kill()
-	s.wrapper = []string{"timeout", "5"} // its cache may be empty
+	s.Wrapper = []string{"timeout", "5"} // its cache may be empty
 	out, _ := s.try(fetchFromMachine)
 	return map[string]string{fetchFromMachine: abridged(out)}
 }
@@ -75,7 +75,7 @@ func (s site) askServer() map[string]string {
 	p := s.launch("server", "server"+c)
 	defer p.Kill()
 	if err := p.Await(timeout, "listens", func() error {
-		conn, err := net.Dial("unix", s.path("admin.sock"))
+		conn, err := net.Dial("unix", s.Path("admin.sock"))
 		if err == nil {
 			conn.Close()
 		}

@@ -123,13 +123,13 @@ func extract(t *testing.T, file string) (m manifest, sites map[string]site) {
 	for _, recorded := range m.Sites {
 		s := emptySite(t)
 		if strings.HasPrefix(recorded.Dir, "/tmp/compat") { // a volume's is below /proc
-			s.dir = claim(t, recorded.Dir)
+			s.Dir = claim(t, recorded.Dir)
 		}
 		sites[recorded.Name] = s
 	}
 	for _, header := range headers {
 		name, inSite, _ := strings.Cut(header.Name, "/")
-		to := sites[name].path(inSite)
+		to := sites[name].Path(inSite)
 		mode := header.FileInfo().Mode().Perm()
 		switch {
 		case inSite == "":

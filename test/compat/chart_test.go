@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"maps"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"reflect"
 	"regexp"
@@ -14,6 +13,7 @@ import (
 
 	"sigs.k8s.io/yaml"
 
+	"github.com/chancery-project/chancery/test/installation"
 	"github.com/chancery-project/chancery/test/process"
 )
 
@@ -51,10 +51,9 @@ func TestChart(t *testing.T) {
 
 func TestTheChartFinishesAnUpgradeOnlyWhenAsked(t *testing.T) {
 	for set, want := range map[string]bool{"": false, "stateFormat=14": true} {
-		out, err := exec.CommandContext(t.Context(), filepath.Join(process.Tool(t, "kubernetes"), "bin/helm"),
-			"template", "chancery", filepath.Join(process.Root(t), chart),
+		out, err := installation.Helm(t, "template", "chancery", installation.Chart(t),
 			"--set", "image=images.test/chancery:1,"+set).CombinedOutput()
-		if err != nil || stateFormat.Match(out) != want {
+		if err != nil || stateFormat.MatchString(out) != want {
 			t.Errorf("with %q: %v, state.format is set: %v", set, err, !want)
 		}
 	}
@@ -90,18 +89,11 @@ var immutable = map[string][]string{
 // render returns the immutable fields of each object of a chart.
 func render(t *testing.T, dir, set string) map[string][]any {
 	t.Helper()
-	var stderr strings.Builder
-	cmd := exec.CommandContext(t.Context(), filepath.Join(process.Tool(t, "kubernetes"), "bin/helm"),
-		"template", "chancery", dir, "--is-upgrade", "--namespace", "chancery",
+	out := installation.Helm(t, "template", "chancery", dir, "--is-upgrade", "--namespace", "chancery",
 		"--set", "image=images.test/chancery:1,"+set,
-		"--api-versions", "monitoring.coreos.com/v1/ServiceMonitor,monitoring.coreos.com/v1/PrometheusRule")
-	cmd.Stderr = &stderr
-	out, err := cmd.Output()
-	if err != nil {
-		t.Fatalf("rendering %s with %q: %v\n%s", dir, set, err, &stderr)
-	}
+		"--api-versions", "monitoring.coreos.com/v1/ServiceMonitor,monitoring.coreos.com/v1/PrometheusRule").MustOutput()
 	objects := map[string][]any{}
-	for text := range strings.SplitSeq(string(out), "\n---\n") {
+	for text := range strings.SplitSeq(out, "\n---\n") {
 		var o struct {
 			Kind     string
 			Metadata struct{ Namespace, Name string }

@@ -49,9 +49,9 @@ var buildWithClock = sync.OnceValues(func() (string, error) {
 // withClock returns a site whose processes are this tree's, with a clock that is ahead by the offset.
 func (s site) withClock(offset time.Duration) site {
 	var err error
-	s.binary, err = buildWithClock()
+	s.Binary, err = buildWithClock()
 	check(s.T, err)
-	s.env = []string{"COMPAT_CLOCK_OFFSET=" + offset.String()}
+	s.Env = []string{"COMPAT_CLOCK_OFFSET=" + offset.String()}
 	return s
 }
 

@@ -80,7 +80,7 @@ func (s site) cachedSet(agent string) string {
 // awaitAnswer waits until an agent's ext_authz service gives a plaintext request without a token this HTTP status.
 func (s site) awaitAnswer(agent, status string) {
 	s.Helper()
-	conn, err := grpc.NewClient("unix:"+s.path(agent+".sock"), grpc.WithTransportCredentials(insecure.NewCredentials()))
+	conn, err := grpc.NewClient("unix:"+s.Path(agent+".sock"), grpc.WithTransportCredentials(insecure.NewCredentials()))
 	check(s.T, err)
 	defer conn.Close()
 	peer := &authv3.AttributeContext_Peer{Address: &corev3.Address{Address: &corev3.Address_SocketAddress{

@@ -68,7 +68,7 @@ func openFixture(t *testing.T, file, release string, use func(fixture)) {
 
 	all := &recording{release: release, others: map[string]fixture{}}
 	moved := map[string]string{}
-	config, _ := os.ReadFile(sites["ca"].path("server.yaml")) // some cases have no server
+	config, _ := os.ReadFile(sites["ca"].Path("server.yaml")) // some cases have no server
 	if match := postgresURL.FindSubmatch(config); match != nil {
 		moved[string(match[1])] = postgresWithClock(t, m.Postgres, offset)
 	}
@@ -83,7 +83,7 @@ func openFixture(t *testing.T, file, release string, use func(fixture)) {
 		configs = append(configs, s.glob("*/machine.json")...)
 		for _, name := range recorded.Inputs {
 			if strings.HasSuffix(name, ".yaml") && s.has(name) {
-				configs = append(configs, s.path(name))
+				configs = append(configs, s.Path(name))
 				for _, match := range listener.FindAllStringSubmatch(s.read(name), -1) {
 					moved[match[1]] = process.FreeAddr(t)
 				}

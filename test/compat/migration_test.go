@@ -20,11 +20,11 @@ import (
 func (s site) load() (data []byte, version uint64) {
 	s.Helper()
 	if s.has("state.db") {
-		data, version, err := readDocument(s.Context(), s.path("state.db"))
+		data, version, err := readDocument(s.Context(), s.Path("state.db"))
 		check(s.T, err)
 		return data, version
 	}
-	settings, err := server.Load(s.path("server.yaml"), extensions.Server())
+	settings, err := server.Load(s.Path("server.yaml"), extensions.Server())
 	check(s.T, err)
 	stored, err := settings.Storage.OpenState(s.Context())
 	check(s.T, err)
@@ -43,7 +43,7 @@ func (s site) document() string {
 func (s site) awaitDocument(texts ...string) {
 	s.Helper()
 	s.eventually("the document", func() (string, error) {
-		data, _, err := readDocument(s.Context(), s.path("state.db"))
+		data, _, err := readDocument(s.Context(), s.Path("state.db"))
 		return string(data), err
 	}, texts...)
 }
@@ -74,14 +74,14 @@ func (s site) expectMigration() (verify func()) {
 	data, version := s.load()
 	before := s.valuesOf(data)
 	from := s.storedFormat()
-	sealer, err := keys.LoadSealer(s.path("state.key"))
+	sealer, err := keys.LoadSealer(s.Path("state.key"))
 	check(s.T, err)
 	decoded, err := document.Decode(data, version, sealer)
 	check(s.T, err)
 	encoded, err := decoded.Encode(sealer)
 	check(s.T, err)
 	check(s.T, holds("", s.valuesOf(encoded), before, formatField))
-	audited, _ := os.ReadFile(s.path("audit.jsonl")) // some fixtures omit it
+	audited, _ := os.ReadFile(s.Path("audit.jsonl")) // some fixtures omit it
 
 	return func() {
 		s.Helper()

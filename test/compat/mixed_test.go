@@ -161,7 +161,7 @@ func (s site) watch(socket string) *workload {
 	w := &workload{T: s.T, socket: socket, serials: map[string]bool{}}
 	ctx, cancel := context.WithCancel(s.Context())
 	var wg sync.WaitGroup
-	wg.Go(func() { workloadapi.WatchX509Context(ctx, w, workloadapi.WithAddr("unix://"+s.path(socket))) })
+	wg.Go(func() { workloadapi.WatchX509Context(ctx, w, workloadapi.WithAddr("unix://"+s.Path(socket))) })
 	s.Cleanup(func() {
 		cancel()
 		wg.Wait()

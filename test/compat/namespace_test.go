@@ -16,13 +16,13 @@ import (
 // created, the test is skipped, or fails in CI.
 func (s site) withMounts(script string) site {
 	s.Helper()
-	s.wrapper = []string{"unshare", "--mount"}
+	s.Wrapper = []string{"unshare", "--mount"}
 	if os.Getuid() != 0 {
-		s.wrapper = append(s.wrapper, "--map-current-user", "--keep-caps")
+		s.Wrapper = append(s.Wrapper, "--map-current-user", "--keep-caps")
 	}
-	s.wrapper = append(s.wrapper, "sh", "-c", script+` && exec "$@"`, "sh")
-	probe := exec.CommandContext(s.Context(), s.wrapper[0], append(s.wrapper[1:], "true")...)
-	probe.Dir = s.dir
+	s.Wrapper = append(s.Wrapper, "sh", "-c", script+` && exec "$@"`, "sh")
+	probe := exec.CommandContext(s.Context(), s.Wrapper[0], append(s.Wrapper[1:], "true")...)
+	probe.Dir = s.Dir
 	if out, err := probe.CombinedOutput(); err != nil {
 		testenv.Missing(s, "cannot mount in a private namespace: %v: %s", err, out)
 	}

@@ -70,7 +70,7 @@ var commonFiles = strings.Fields(`
 func (r recorder) handOver(patterns ...string) {
 	r.Helper()
 	var files []string
-	check(r.T, fs.WalkDir(os.DirFS(r.dir), ".", func(name string, d fs.DirEntry, err error) error {
+	check(r.T, fs.WalkDir(os.DirFS(r.Dir), ".", func(name string, d fs.DirEntry, err error) error {
 		// A process that stops during an atomic write leaves NAME.new, which nothing reads.
 		if err == nil && !d.IsDir() && !r.inputs[name] && !strings.HasSuffix(name, ".new") {
 			files = append(files, name)
@@ -122,9 +122,9 @@ func (r recorder) save(file string) {
 	a := newArchive(r.T)
 	names := slices.Sorted(maps.Keys(r.sites))
 	for _, name := range names {
-		a.addDir(name, r.sites[name].dir)
+		a.addDir(name, r.sites[name].Dir)
 	}
-	config, _ := os.ReadFile(r.path("server.yaml")) // some cases have no server
+	config, _ := os.ReadFile(r.Path("server.yaml")) // some cases have no server
 	if match := postgresURL.FindSubmatch(config); match != nil {
 		m.Postgres = dumpPostgres(r.T, string(match[1]))
 	}
@@ -133,7 +133,7 @@ func (r recorder) save(file string) {
 	}
 	for _, name := range names {
 		s := r.sites[name]
-		m.Sites = append(m.Sites, recordedSite{name, s.dir, slices.Sorted(maps.Keys(s.inputs)), s.askAll()})
+		m.Sites = append(m.Sites, recordedSite{name, s.Dir, slices.Sorted(maps.Keys(s.inputs)), s.askAll()})
 	}
 	if r.Failed() {
 		r.FailNow()

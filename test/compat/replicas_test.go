@@ -70,7 +70,7 @@ func shareBackup(old, now site) {
 	}
 	now.write("b/last-backup", "")
 	longAgo := time.Now().AddDate(0, -1, 0)
-	check(now.T, os.Chtimes(now.path("b/last-backup"), longAgo, longAgo))
+	check(now.T, os.Chtimes(now.Path("b/last-backup"), longAgo, longAgo))
 	awaitStopped(true)
 	old.run("backup -o export" + c)
 	awaitStopped(false)

@@ -1,7 +1,6 @@
 package compat
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"net/http"
@@ -17,6 +16,7 @@ import (
 	"github.com/chancery-project/chancery/ca/store/postgres/pgtest"
 	"github.com/chancery-project/chancery/test/apiserver"
 	"github.com/chancery-project/chancery/test/bench/parts"
+	"github.com/chancery-project/chancery/test/installation"
 	"github.com/chancery-project/chancery/test/process"
 )
 
@@ -45,29 +45,27 @@ func write(t *testing.T, path, text string) {
 // site is a directory with servers and agents, as one version of the binary uses it. Its copies share the directory.
 type site struct {
 	*testing.T
-	dir, binary string
-	listen      string            // of the server
-	metrics     map[string]string // the HTTP address of each process, by the name of its config file
-	inputs      map[string]bool   // the files that the test wrote
-	wrapper     []string          // a command that runs the binary, if any
-	env         []string          // more variables of its processes
+	installation.Installation
+	listen  string            // of the server
+	metrics map[string]string // the HTTP address of each process, by the name of its config file
+	inputs  map[string]bool   // the files that the test wrote
 }
 
 // emptySite returns a site without files and without a binary.
 func emptySite(t *testing.T) site {
-	dir, err := os.MkdirTemp("", "compat") // t.TempDir can be too long for a socket's path
-	check(t, err)
-	t.Cleanup(func() { os.RemoveAll(dir) })
-	return site{T: t, dir: dir, listen: process.FreeAddr(t), metrics: map[string]string{}, inputs: map[string]bool{}}
+	return site{
+		T: t, Installation: installation.Installation{Dir: installation.TempDir(t)}, listen: process.FreeAddr(t),
+		metrics: map[string]string{}, inputs: map[string]bool{},
+	}
 }
 
 // releasedSite returns a directory as the previous release uses it. It has the token of workloadID.
 func releasedSite(t *testing.T) site {
 	binary := released(t, "chancery")
 	s := emptySite(t)
-	s.binary = binary
+	s.Binary = binary
 	s.inputs["jwks.json"] = true
-	tokens, err := parts.NewTokens(s.path("jwks.json"))
+	tokens, err := parts.NewTokens(s.Path("jwks.json"))
 	check(t, err)
 	workload, err := tokens.Pod("default", "web", "web-1", "node-1")
 	check(t, err)
@@ -77,7 +75,7 @@ func releasedSite(t *testing.T) site {
 
 // upgraded returns the same directory as this tree uses it.
 func (s site) upgraded() site {
-	s.binary = currentBinary(s.T)
+	s.Binary = currentBinary(s.T)
 	return s
 }
 
@@ -87,30 +85,26 @@ func newSite(t *testing.T) (old, now site) {
 	return old, old.upgraded()
 }
 
-func (s site) path(name string) string { return filepath.Join(s.dir, name) }
-
 func (s site) write(name, text string) {
 	s.Helper()
 	s.inputs[name] = true
-	write(s.T, s.path(name), text)
+	s.Write(s.T, name, text)
 }
 
 func (s site) read(name string) string {
 	s.Helper()
-	data, err := os.ReadFile(s.path(name))
-	check(s.T, err)
-	return string(data)
+	return s.Read(s.T, name)
 }
 
 func (s site) has(name string) bool {
-	_, err := os.Lstat(s.path(name))
+	_, err := os.Lstat(s.Path(name))
 	return err == nil
 }
 
 // glob returns the paths that match a pattern.
 func (s site) glob(pattern string) []string {
 	s.Helper()
-	paths, err := filepath.Glob(s.path(pattern))
+	paths, err := filepath.Glob(s.Path(pattern))
 	check(s.T, err)
 	return paths
 }
@@ -136,10 +130,10 @@ func (s site) configureServer(name, store, more string) {
 	s.Helper()
 	if !strings.Contains(more, "clusters:") {
 		more = fmt.Sprintf("clusters: [{name: k, issuer: %q, audiences: [%s], jwksFile: %s}], %s",
-			parts.TokenIssuer, parts.TokenAudience, s.path("jwks.json"), more)
+			parts.TokenIssuer, parts.TokenAudience, s.Path("jwks.json"), more)
 	}
 	s.configure(name, fmt.Sprintf(`trustDomain: %s, listen: %q, auditLog: audit.jsonl, issuanceLog: log,
-  state: {%s, sealingKey: %s}, %s`, parts.TrustDomain, s.listen, store, s.path("state.key"), more))
+  state: {%s, sealingKey: %s}, %s`, parts.TrustDomain, s.listen, store, s.Path("state.key"), more))
 }
 
 // configureSidecar writes the config of an agent for workloadID, with the socket NAME.sock.
@@ -173,7 +167,7 @@ func (s site) configureNodeIn(api *apiserver.Server, name string) (serverKeys st
 	token, err := api.PodToken(s.Context(), web)
 	check(s.T, err)
 	s.write("token", token)
-	check(s.T, os.MkdirAll(s.path("run"), 0o700))
+	check(s.T, os.MkdirAll(s.Path("run"), 0o700))
 	s.configure(name, fmt.Sprintf(`server: %q, serverRoots: roots.pem, trustDomain: %s, tokenFile: node.token,
   socket: run/agent.sock, node: {stateDir: node}, cache: {keyFile: cache.key}`, s.listen, parts.TrustDomain))
 	return fmt.Sprintf(`clusters: [{name: k, issuer: %q, audiences: [chancery], kubeconfig: %q,
@@ -194,29 +188,25 @@ func storeIn(api *apiserver.Server, namespace string) string {
 	return fmt.Sprintf("kubernetes: {namespace: %s, kubeconfig: %q}", namespace, api.AdminKubeconfig)
 }
 
-func (s site) commandLine(args string) []string {
-	return slices.Concat(s.wrapper, []string{s.binary}, strings.Fields(args))
+// command returns a command that runs in the site's directory.
+func (s site) command(args string) process.Command {
+	cmd := s.Command(s.T, strings.Fields(args)...)
+	cmd.Dir = s.Dir
+	return cmd
 }
 
 // try runs a command and returns its standard output. It may end in <FILE, for standard input.
 func (s site) try(args string) (string, error) {
-	var stderr strings.Builder
 	args, input, redirected := strings.Cut(args, "<")
-	ctx, cancel := context.WithTimeout(s.Context(), timeout)
-	defer cancel()
-	line := s.commandLine(args)
-	cmd := exec.CommandContext(ctx, line[0], line[1:]...)
-	cmd.Dir = s.dir
-	cmd.Env = append(os.Environ(), s.env...)
-	cmd.Stderr = &stderr
+	cmd := s.command(args)
 	if redirected {
-		cmd.Stdin = strings.NewReader(s.read(input))
+		cmd = cmd.WithInput(s.read(input))
 	}
-	out, err := cmd.Output()
+	stdout, stderr, err := cmd.Run()
 	if err != nil {
-		err = fmt.Errorf("%s %s: %w\n%s%s", s.binary, args, err, out, &stderr)
+		err = fmt.Errorf("%s %s: %w\n%s%s", s.Binary, args, err, stdout, stderr)
 	}
-	return string(out), err
+	return stdout, err
 }
 
 // report is try for a command that exits with 2 if it has findings.
@@ -238,7 +228,7 @@ func (s site) run(args string) string {
 // combined runs a command, and returns its standard output and standard error.
 func (s site) combined(args string) string {
 	s.Helper()
-	s.wrapper = []string{"sh", "-c", `exec "$@" 2>&1`, "sh"}
+	s.Wrapper = []string{"sh", "-c", `exec "$@" 2>&1`, "sh"}
 	return s.run(args)
 }
 
@@ -272,7 +262,7 @@ func (s site) await(args string, texts ...string) string {
 func (s site) awaitFile(name string, texts ...string) {
 	s.Helper()
 	s.eventually(name, func() (string, error) {
-		data, err := os.ReadFile(s.path(name))
+		data, err := os.ReadFile(s.Path(name))
 		return string(data), err
 	}, texts...)
 }
@@ -320,10 +310,7 @@ func (s site) field(text, key string) string {
 }
 
 func (s site) launch(name, args string) *process.Process {
-	line := s.commandLine(args)
-	return process.Start(s, process.Config{
-		Name: filepath.Base(name), Path: line[0], Dir: s.dir, Args: line[1:], Env: append(os.Environ(), s.env...),
-	})
+	return s.command(args).Start(filepath.Base(name))
 }
 
 // start runs a server or an agent with NAME.yaml until the probe, /readyz or /healthz, succeeds.
@@ -352,7 +339,7 @@ func (s site) stopDespite(p *process.Process, inputs ...string) {
 	s.Helper()
 	check(s.T, p.Stop(s, timeout))
 	for _, line := range loadFailure.FindAllString(p.Log(), -1) {
-		isAbout := func(name string) bool { return strings.Contains(line, " file="+s.path(name)+" ") }
+		isAbout := func(name string) bool { return strings.Contains(line, " file="+s.Path(name)+" ") }
 		if !slices.ContainsFunc(inputs, isAbout) {
 			s.Errorf("a stored file was not loaded: %s", line)
 		}

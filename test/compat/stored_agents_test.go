@@ -25,7 +25,7 @@ func (s site) startMachine() *process.Process {
 func (s site) forgetConsumers() {
 	s.Helper()
 	for _, name := range []string{"consumers.sealed", "consumers.journal"} {
-		check(s.T, os.Remove(s.path(name)))
+		check(s.T, os.Remove(s.Path(name)))
 	}
 }
 
@@ -58,8 +58,8 @@ func (f fixture) contacts() {
 	if seen, inDoubt := observe(); seen != lastSeen || !inDoubt {
 		f.Errorf("the machine was last seen at %s, want %s; status misses the agents: %t", seen, lastSeen, inDoubt)
 	}
-	check(f.T, os.Remove(f.path("agents-seen")))
-	check(f.T, os.Remove(f.path("machine-contacts")))
+	check(f.T, os.Remove(f.Path("agents-seen")))
+	check(f.T, os.Remove(f.Path("machine-contacts")))
 	if seen, inDoubt := observe(); seen == lastSeen || inDoubt {
 		f.Errorf("without the files, the machine was last seen at %s; status misses the agents: %t", seen, inDoubt)
 	}
@@ -148,14 +148,14 @@ func (r recorder) standIn(crash bool) {
 	r.awaitFile("vm/agent.cache")
 	agent.Kill()
 	<-agent.Done()
-	check(r.T, os.RemoveAll(r.path(blocker)))
+	check(r.T, os.RemoveAll(r.Path(blocker)))
 	if crash {
 		server.Kill()
 		<-server.Done()
 		r.handOver(machineFiles("consumers.journal", "admin.sock", "machine.sock")...)
 	} else {
 		r.stop(server)
-		check(r.T, os.Remove(r.path("consumers.journal")))
+		check(r.T, os.Remove(r.Path("consumers.journal")))
 		r.handOver(machineFiles("consumers.sealed", "machine.sock")...)
 	}
 }
@@ -180,8 +180,8 @@ func (s site) runJob(socket string) {
 	s.Helper()
 	self, err := os.Executable()
 	check(s.T, err)
-	s.wrapper = []string{"env", jobSocket + "=" + s.path(socket)}
-	s.binary = self
+	s.Wrapper = []string{"env", jobSocket + "=" + s.Path(socket)}
+	s.Binary = self
 	s.await("")
 }
 

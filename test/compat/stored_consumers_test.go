@@ -42,13 +42,13 @@ func (s site) asAdmin(dir string) string {
 func (r recorder) crash() {
 	r.configureServer("server", sqlite, r.adminKeys()+formerName)
 	r.run("authority init" + c)
-	r.wrapper = []string{"env", "CHANCERY_NODE=former-node"}
+	r.Wrapper = []string{"env", "CHANCERY_NODE=former-node"}
 	server := r.startServer()
 	r.run("admin-cert create /admin/alice --write alice" + c)
 	r.displaceAdminRecord()
 	server.Kill()
 	<-server.Done()
-	if info, err := os.Stat(r.path("consumers.sealed")); err == nil && info.Size() > 0 {
+	if info, err := os.Stat(r.Path("consumers.sealed")); err == nil && info.Size() > 0 {
 		r.Fatal("the killed server saved its consumers")
 	}
 	r.handOver("consumers.journal", "server-names", "server-nodes", "audit.jsonl.bounded", "admin.sock",
@@ -105,7 +105,7 @@ func (r recorder) nodeUIDs(crash bool) {
 		r.handOver("consumers.journal", "admin.sock")
 	} else {
 		r.stop(server)
-		check(r.T, os.Remove(r.path("consumers.journal")))
+		check(r.T, os.Remove(r.Path("consumers.journal")))
 		r.handOver("consumers.sealed")
 	}
 }

@@ -100,7 +100,7 @@ const writeAndReload = " --socket agent.sock --write tls -- "
 func (r recorder) readRoots() {
 	r.Helper()
 	out := r.combined("svid fetch" + writeAndReload + "cat tls/bundle.pem")
-	if _, err := os.Stat(r.path("tls/..reads")); err != nil && strings.Contains(out, "cannot tell") {
+	if _, err := os.Stat(r.Path("tls/..reads")); err != nil && strings.Contains(out, "cannot tell") {
 		r.Skip("the temporary directory has no access times")
 	}
 }

@@ -63,7 +63,7 @@ func (r recorder) format8() {
 	r.awaitBundle("machine.sock", spire)
 	r.eventually("a contact is stored", func() (string, error) {
 		_, fetchErr := r.try("svid fetch --jwt --socket machine.sock --audience " + rand.Text())
-		document, _, readErr := readDocument(r.Context(), r.path("state.db"))
+		document, _, readErr := readDocument(r.Context(), r.Path("state.db"))
 		return string(document), errors.Join(fetchErr, readErr)
 	}, `"lastSeen"`)
 	r.export(2)
@@ -73,14 +73,14 @@ func (r recorder) format8() {
 
 func (f fixture) format8() {
 	lastSeen := f.field(f.document(), "lastSeen")
-	bundle, err := spiffebundle.Load(spiffeid.RequireTrustDomainFromString(parts.TrustDomain), f.path("spire.json"))
+	bundle, err := spiffebundle.Load(spiffeid.RequireTrustDomainFromString(parts.TrustDomain), f.Path("spire.json"))
 	check(f.T, err)
 	spire := bundle.X509Authorities()[0]
 	agent := f.start("agent", "machine", "/healthz")
 	f.awaitBundle("machine.sock", spire)
 	f.stop(agent)
 
-	check(f.T, os.RemoveAll(f.path("machine-contacts"))) // it may hold a later contact; see upgrade.contacts
+	check(f.T, os.RemoveAll(f.Path("machine-contacts"))) // it may hold a later contact; see upgrade.contacts
 	f.replace("server.yaml", "purgeAfter: 1m", "purgeAfter: 30d")
 	server := f.resume()
 	f.equal("the last-seen time", f.field(f.run("machine list -o json"+c), "lastSeen"), lastSeen)
@@ -90,7 +90,7 @@ func (f fixture) format8() {
 	f.configure("machine", "machine: {stateDir: new}, socket: machine.sock")
 	agent = f.start("agent", "machine", "/readyz")
 	f.awaitBundle("machine.sock", spire)
-	address := workloadapi.WithAddr("unix://" + f.path("machine.sock"))
+	address := workloadapi.WithAddr("unix://" + f.Path("machine.sock"))
 	svid, err := workloadapi.FetchX509SVID(f.Context(), address)
 	check(f.T, err)
 	token, err := workloadapi.FetchJWTSVID(f.Context(), jwtsvid.Params{Audience: "test"}, address)
@@ -138,7 +138,7 @@ func (s site) writeSPIREBundle(name string) *x509.Certificate {
 func (s site) awaitBundle(socket string, root *x509.Certificate) {
 	s.Helper()
 	domain := spiffeid.RequireTrustDomainFromString(parts.TrustDomain)
-	address := workloadapi.WithAddr("unix://" + s.path(socket))
+	address := workloadapi.WithAddr("unix://" + s.Path(socket))
 	process.Eventually(s, timeout, socket+" serves SPIRE's bundle", func() error {
 		roots, rootsErr := workloadapi.FetchX509Bundles(s.Context(), address)
 		keys, keysErr := workloadapi.FetchJWTBundles(s.Context(), address)

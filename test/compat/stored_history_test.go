@@ -43,7 +43,7 @@ func (f fixture) expiries() {
 	checkKept := f.keepsFile("log/expiries")
 
 	// A server skips a bundle only an hour after its expiry, so this tree's code is asked about the future.
-	log, err := issuelog.Open(issuelog.Config{Dir: f.path("log"), Logger: slog.New(slog.DiscardHandler)})
+	log, err := issuelog.Open(issuelog.Config{Dir: f.Path("log"), Logger: slog.New(slog.DiscardHandler)})
 	check(f.T, err)
 	expired := func(after time.Duration) string {
 		at := time.Now().Add(after)
@@ -63,11 +63,11 @@ func (f fixture) expiries() {
 // keepsFile returns a check that a file has not been replaced, not even by one with the same content.
 func (s site) keepsFile(name string) (verify func()) {
 	s.Helper()
-	before, err := os.Stat(s.path(name))
+	before, err := os.Stat(s.Path(name))
 	check(s.T, err)
 	return func() {
 		s.Helper()
-		after, err := os.Stat(s.path(name))
+		after, err := os.Stat(s.Path(name))
 		check(s.T, err)
 		if !os.SameFile(before, after) || !before.ModTime().Equal(after.ModTime()) {
 			s.Errorf("%s was written again", name)
@@ -136,11 +136,11 @@ func (s site) signedObject(name string) (object map[string]json.RawMessage) {
 // time. No command accepts a time in the future.
 func (s site) storeCutoff(at time.Time) {
 	s.Helper()
-	sealer, err := keys.LoadSealer(s.path("state.key"))
+	sealer, err := keys.LoadSealer(s.Path("state.key"))
 	check(s.T, err)
 	domain, err := trust.ParseDomain(parts.TrustDomain)
 	check(s.T, err)
-	st, err := store.OpenSQLite(s.Context(), s.path("state.db"))
+	st, err := store.OpenSQLite(s.Context(), s.Path("state.db"))
 	check(s.T, err)
 	data, version, err := st.Load(s.Context())
 	check(s.T, err)
@@ -166,7 +166,7 @@ func (r recorder) auditHistory() {
 	server := r.startServer()
 	r.await("revoke --reason superseded " + barredWorkload + c)
 	r.stop(server)
-	check(r.T, os.Remove(r.path("audit.jsonl"))) // as logrotate does in the end
+	check(r.T, os.Remove(r.Path("audit.jsonl"))) // as logrotate does in the end
 	r.stop(r.startServer())
 	r.handOver("audit.jsonl.admin", "audit.jsonl.starts")
 }

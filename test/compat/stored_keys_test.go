@@ -102,7 +102,7 @@ func (r recorder) siblings() {
 }
 
 func (f fixture) siblings() {
-	check(f.T, os.Remove(f.path("made/other-crl.pem")))
+	check(f.T, os.Remove(f.Path("made/other-crl.pem")))
 	if f.since("0.5.0") {
 		f.write("issuer/ca-key.pem", "invalid") // so the server can sign only with the saved key
 	}

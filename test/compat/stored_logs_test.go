@@ -35,13 +35,13 @@ func (r recorder) retention() {
 
 	// The server would rotate its audit log only after hours. This is what a crash during that rotation leaves.
 	segment := "audit.jsonl." + time.Now().UTC().Format("20060102T150405.000Z")
-	check(r.T, os.Rename(r.path("audit.jsonl"), r.path(segment)))
+	check(r.T, os.Rename(r.Path("audit.jsonl"), r.Path(segment)))
 	// Retention starts only now: a server that stops between pruning and compressing leaves some bundles uncompressed.
 	r.configureServer("server", sqlite, "logs: {retention: 1s}")
 	server = r.startServer()
 	r.awaitFiles("audit.jsonl.admin", "log/pruned", "log/tile/entries/003.zst")
 	r.eventually("the second bundle is pruned", func() (string, error) {
-		left, err := filepath.Glob(r.path("log/tile/entries/001*"))
+		left, err := filepath.Glob(r.Path("log/tile/entries/001*"))
 		return fmt.Sprint(left), err
 	}, "[]")
 	r.stop(server)
@@ -74,9 +74,9 @@ func (s site) awaitFiles(patterns ...string) {
 	s.Helper()
 	for _, pattern := range patterns {
 		s.eventually(pattern, func() (string, error) {
-			names, err := filepath.Glob(s.path(pattern))
+			names, err := filepath.Glob(s.Path(pattern))
 			return strings.Join(names, " "), err
-		}, s.dir)
+		}, s.Dir)
 	}
 }
 

@@ -86,7 +86,7 @@ func (s site) checkLearnedKeys(pin, recoveryKey string) {
 	s.Helper()
 	domain, err := trust.ParseDomain(parts.TrustDomain)
 	check(s.T, err)
-	pinnedState := client.OpenPinnedTrust(client.PinnedTrustConfig{File: s.path("agent.sock.bundle"), Domain: domain})
+	pinnedState := client.OpenPinnedTrust(client.PinnedTrustConfig{File: s.Path("agent.sock.bundle"), Domain: domain})
 	learned := pinnedState.FollowKeys(nil)
 	s.equal("the agent's pin", learned.Pin, pin)
 	s.equal("the agent's recovery key", learned.Recovery, recoveryKey)

@@ -72,7 +72,7 @@ func serialOf(c *x509.Certificate) string { return fmt.Sprintf("%x", c.SerialNum
 // renew presents the chain in a file instead of a token, and returns the new one. Both have the key in tls.
 func (s site) renew(name string) (chain string, _ error) {
 	s.Helper()
-	current, err := tls.LoadX509KeyPair(s.path(name), s.path("tls/svid_key.pem"))
+	current, err := tls.LoadX509KeyPair(s.Path(name), s.Path("tls/svid_key.pem"))
 	check(s.T, err)
 	conn := s.dialIssuance(current)
 	defer conn.Close()
@@ -137,13 +137,13 @@ func (f fixture) closures() {
 		return fmt.Sprint(strings.Contains(filter, "certificate is revoked"))
 	}
 	f.equal("whether proxies check their peers", checksPeers(), "true")
-	check(f.T, os.Remove(f.path(storedUpdate)))
+	check(f.T, os.Remove(f.Path(storedUpdate)))
 	f.equal("the same without the file", checksPeers(), "false")
 }
 
 // fetchFilter returns the encoded config of one of the agent's filters.
 func (s site) fetchFilter(name string) (string, error) {
-	conn, err := grpc.NewClient("unix:"+s.path("agent.sock"), grpc.WithTransportCredentials(insecure.NewCredentials()))
+	conn, err := grpc.NewClient("unix:"+s.Path("agent.sock"), grpc.WithTransportCredentials(insecure.NewCredentials()))
 	check(s.T, err)
 	defer conn.Close()
 	response, err := extensionv3.NewExtensionConfigDiscoveryServiceClient(conn).

@@ -39,7 +39,7 @@ func (r recorder) readmittedRoot() {
 }
 
 func (f fixture) readmittedRoot() {
-	pair, err := tls.LoadX509KeyPair(f.path("cacerts/root-cert.pem"), f.path("root-key.pem"))
+	pair, err := tls.LoadX509KeyPair(f.Path("cacerts/root-cert.pem"), f.Path("root-key.pem"))
 	check(f.T, err)
 	root := &pkitest.CA{Cert: pair.Leaf, Key: pair.PrivateKey.(crypto.Signer)}
 	block, _ := pem.Decode([]byte(f.read("request.pem")))

@@ -54,6 +54,6 @@ func (f fixture) session() {
 // useSession calls the running server as `kubectl chancery` does.
 func (s site) useSession(api *apiserver.Server) {
 	serverpod.Create(s.T, api, "server", s.read("roots.pem"), s.field(s.read("server.yaml"), "adminListen"))
-	s.wrapper = []string{"env", "XDG_CACHE_HOME=" + s.path("cache")}
+	s.Wrapper = []string{"env", "XDG_CACHE_HOME=" + s.Path("cache")}
 	s.await("whoami --admin kubernetes://default/server?kubeconfig="+api.AdminKubeconfig, "admin")
 }

@@ -38,11 +38,11 @@ func (f fixture) pins() {
 
 	// Another CA with the same issuer listens on the server's addresses. Only the pins tell the two apart.
 	other := f.site
-	other.dir = emptySite(f.T).dir
+	other.Dir = emptySite(f.T).Dir
 	for _, dir := range []string{"issuer", "made"} {
-		check(f.T, os.CopyFS(other.path(dir), os.DirFS(f.path(dir))))
+		check(f.T, os.CopyFS(other.Path(dir), os.DirFS(f.Path(dir))))
 	}
-	other.write("server.yaml", strings.Replace(f.read("server.yaml"), f.path("state.key"), "state.key", 1))
+	other.write("server.yaml", strings.Replace(f.read("server.yaml"), f.Path("state.key"), "state.key", 1))
 	other.run("authority init" + c)
 	server := other.startServer()
 	const refusal = "the server belongs to another CA"
@@ -148,7 +148,7 @@ func (r recorder) dailyWork() {
 	r.configureServer("server", sqlite, "auditStdout: true")
 	r.run("authority init" + c)
 	unread := r.site
-	unread.wrapper = []string{"sh", "-c", `exec "$@" >/dev/full`, "sh"}
+	unread.Wrapper = []string{"sh", "-c", `exec "$@" >/dev/full`, "sh"}
 	server := unread.startServer()
 	r.await(mint)
 	r.run("recovery-key create recovery.key" + c)
@@ -173,7 +173,7 @@ func (f fixture) dailyWork() {
 	if advisesBackup() {
 		f.Error("the release's backup does not count")
 	}
-	check(f.T, os.Remove(f.path("last-backup")))
+	check(f.T, os.Remove(f.Path("last-backup")))
 	if !advisesBackup() {
 		f.Error("a backup counts without its record")
 	}

@@ -101,11 +101,11 @@ func (s site) evidence() (statusrecord.Evidence, error) {
 
 // record decodes the status record of a SQLite server with this tree's code, as another replica would.
 func (s site) record() (n statusrecord.Record, err error) {
-	sealer, err := keys.LoadSealer(s.path("state.key"))
+	sealer, err := keys.LoadSealer(s.Path("state.key"))
 	check(s.T, err)
 	domain, err := trust.ParseDomain(parts.TrustDomain)
 	check(s.T, err)
-	err = store.ReadCopy(s.Context(), s.path("state.db"), func(st *store.SQLite) error {
+	err = store.ReadCopy(s.Context(), s.Path("state.db"), func(st *store.SQLite) error {
 		b := statusrecord.Open(statusrecord.Config{
 			Store: st, Sealer: sealer, Domain: domain, Replica: "reader", Logger: slog.New(slog.DiscardHandler),
 		})

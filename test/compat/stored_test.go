@@ -204,7 +204,7 @@ func (r recorder) authority(store, rotation string) {
 
 func (s site) authorityKeys() string {
 	return fmt.Sprintf(`policy: {files: [%s]}, rotation: {readers: 1h},
-  naming: {rules: [{service: a/web, identities: [%q]}]}`, s.path("policy.yaml"), workloadID)
+  naming: {rules: [{service: a/web, identities: [%q]}]}`, s.Path("policy.yaml"), workloadID)
 }
 
 func (f fixture) authority() {
@@ -231,13 +231,13 @@ func (f fixture) authority() {
 
 // awaitService waits until the agent serves the identities of the service a/web.
 func (s site) awaitService() {
-	conn, err := grpc.NewClient("unix:"+s.path("agent.sock"), grpc.WithTransportCredentials(insecure.NewCredentials()))
+	conn, err := grpc.NewClient("unix:"+s.Path("agent.sock"), grpc.WithTransportCredentials(insecure.NewCredentials()))
 	check(s.T, err)
 	defer conn.Close()
 	process.Eventually(s, timeout, "the agent knows the service", func() error {
 		request := &discoveryv3.DiscoveryRequest{ResourceNames: []string{"service:a/web"}}
 		_, fetchErr := secretv3.NewSecretDiscoveryServiceClient(conn).FetchSecrets(s.Context(), request)
-		_, statErr := os.Stat(s.path("agent.sock.bundle.naming"))
+		_, statErr := os.Stat(s.Path("agent.sock.bundle.naming"))
 		return errors.Join(fetchErr, statErr)
 	})
 }
@@ -246,7 +246,7 @@ var devTable = fmt.Sprint("agent.sock.consumers.", os.Getuid())
 
 // runDev runs `chancery dev` until it has written some files, and returns its roots.
 func (s site) runDev(files ...string) (roots string) {
-	p := s.launch("dev", fmt.Sprintf("dev --dir %s --listen %s --metrics %s", s.dir, s.listen, process.FreeAddr(s)))
+	p := s.launch("dev", fmt.Sprintf("dev --dir %s --listen %s --metrics %s", s.Dir, s.listen, process.FreeAddr(s)))
 	s.await(fetch, "spiffe://")
 	s.awaitFiles(files...)
 	roots = s.run(showRoots + c)
@@ -257,7 +257,7 @@ func (s site) runDev(files ...string) (roots string) {
 // dev covers the directory of `chancery dev`.
 func (r recorder) dev() {
 	for name := range r.inputs {
-		check(r.T, os.Remove(r.path(name)))
+		check(r.T, os.Remove(r.Path(name)))
 	}
 	clear(r.inputs)
 	objects := []string{"policy-objects.json", "mesh-objects.json"} // see policies and mesh

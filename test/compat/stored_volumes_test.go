@@ -22,13 +22,13 @@ func volumeOf(podUID string) string {
 }
 
 func (s site) driverCommand() string {
-	check(s.T, os.MkdirAll(s.path("kubelet/plugins_registry"), 0o700))
-	return fmt.Sprintf("csi --node node-1 --socket-dir %s --kubelet-dir %s", s.path("run"), s.path("kubelet"))
+	check(s.T, os.MkdirAll(s.Path("kubelet/plugins_registry"), 0o700))
+	return fmt.Sprintf("csi --node node-1 --socket-dir %s --kubelet-dir %s", s.Path("run"), s.Path("kubelet"))
 }
 
 // kubelet returns a client of the site's driver.
 func (s site) kubelet() csi.NodeClient {
-	conn, err := grpc.NewClient("unix:"+s.path(driverSocket), grpc.WithTransportCredentials(insecure.NewCredentials()))
+	conn, err := grpc.NewClient("unix:"+s.Path(driverSocket), grpc.WithTransportCredentials(insecure.NewCredentials()))
 	check(s.T, err)
 	s.Cleanup(func() { conn.Close() })
 	return csi.NewNodeClient(conn)
@@ -54,7 +54,7 @@ func (r recorder) volume(files, crl string) {
 	r.eventually("the volume is published", func() (string, error) {
 		mount := &csi.VolumeCapability_MountVolume{VolumeMountGroup: "2000"}
 		_, err := kubelet.NodePublishVolume(r.Context(), &csi.NodePublishVolumeRequest{
-			TargetPath: r.path(volume), Readonly: true, VolumeContext: attributes,
+			TargetPath: r.Path(volume), Readonly: true, VolumeContext: attributes,
 			VolumeCapability: &csi.VolumeCapability{AccessType: &csi.VolumeCapability_Mount{Mount: mount}},
 		})
 		return "", err
@@ -70,7 +70,7 @@ func (f fixture) volume() {
 	fmt.Sscan(f.read("mounts"), &source, &target, &kind, &options)
 	f.rejoinCluster()
 	volume := volumeOf(f.uidOf(f.api, "db"))
-	check(f.T, os.MkdirAll(f.path(volume), 0o755))
+	check(f.T, os.MkdirAll(f.Path(volume), 0o755))
 	keyFile := "mount/svid_key.pem"
 	if !f.others["pod"].has(keyFile) {
 		keyFile = "mount/keystore.p12"
@@ -79,7 +79,7 @@ func (f fixture) volume() {
 	// The driver finds the release's mount, and the kubelet does not publish the volume again.
 	server := f.resume()
 	driver := f.withMounts(fmt.Sprintf("mount -t %s -o %s %s %s && cp -a %s/mount/..?* %[5]s/mount/* %[4]s",
-		kind, options, source, f.path(volume), f.others["pod"].dir)).launch("driver", f.driverCommand())
+		kind, options, source, f.Path(volume), f.others["pod"].Dir)).launch("driver", f.driverCommand())
 	driver.WaitLog(f, timeout, "a volume is not being updated")
 	pod := f.seenBy(driver, filepath.Dir(volume))
 	before := pod.read(keyFile)
@@ -88,10 +88,10 @@ func (f fixture) volume() {
 	agent := f.seesInPod(driver.PID(), f.uidOf(f.api, "agent")).start("agent", "node", "/healthz")
 	f.eventually("the SVID is renewed", func() (string, error) { return fmt.Sprint(pod.read(keyFile) != before), nil }, "true")
 	f.equal("the files", fmt.Sprint(pod.glob("mount/[^.]*")), fmt.Sprint(names))
-	key, err := os.Stat(pod.path(keyFile))
+	key, err := os.Stat(pod.Path(keyFile))
 	check(f.T, err)
 	f.equal("the key's group and mode", fmt.Sprintf("%d %o", key.Sys().(*syscall.Stat_t).Gid, key.Mode()), "2000 640")
-	_, err = f.kubelet().NodeUnpublishVolume(f.Context(), &csi.NodeUnpublishVolumeRequest{TargetPath: f.path(volume)})
+	_, err = f.kubelet().NodeUnpublishVolume(f.Context(), &csi.NodeUnpublishVolumeRequest{TargetPath: f.Path(volume)})
 	check(f.T, err)
 	if pod.has("mount") {
 		f.Error("the volume remains")
@@ -101,7 +101,9 @@ func (f fixture) volume() {
 
 // seenBy returns a directory of the site as a process's mount namespace shows it.
 func (s site) seenBy(p *process.Process, dir string) site {
-	return site{T: s.T, dir: fmt.Sprintf("/proc/%d/root%s", p.PID(), s.path(dir))}
+	seen := site{T: s.T}
+	seen.Dir = fmt.Sprintf("/proc/%d/root%s", p.PID(), s.Path(dir))
+	return seen
 }
 
 // mountOf returns the line of a process's mount table for a directory of the site.
@@ -109,7 +111,7 @@ func (s site) mountOf(pid int, name string) string {
 	mounts, err := os.ReadFile(fmt.Sprintf("/proc/%d/mounts", pid))
 	check(s.T, err)
 	for line := range strings.Lines(string(mounts)) {
-		if strings.Contains(line, s.path(name)) {
+		if strings.Contains(line, s.Path(name)) {
 			return line
 		}
 	}

@@ -33,7 +33,7 @@ spec: {selector: {matchLabels: {app: db}}, rules: [{to: [{operation: {paths: [/r
 // awaitFilter waits until an agent gives the test's process an Envoy filter for pathPolicy.
 func (s site) awaitFilter(socket string) {
 	s.Helper()
-	conn, err := grpc.NewClient("unix:"+s.path(socket), grpc.WithTransportCredentials(insecure.NewCredentials()))
+	conn, err := grpc.NewClient("unix:"+s.Path(socket), grpc.WithTransportCredentials(insecure.NewCredentials()))
 	check(s.T, err)
 	defer conn.Close()
 	s.eventually(socket+" serves the policy", func() (string, error) {
@@ -106,7 +106,7 @@ func (s site) addClusterSPIFFEID(api *apiserver.Server) {
 func (s site) awaitSVID(socket, path string) (leaf *x509.Certificate) {
 	s.Helper()
 	s.eventually(socket+" serves an SVID", func() (string, error) {
-		svid, err := workloadapi.FetchX509SVID(s.Context(), workloadapi.WithAddr("unix://"+s.path(socket)))
+		svid, err := workloadapi.FetchX509SVID(s.Context(), workloadapi.WithAddr("unix://"+s.Path(socket)))
 		if err != nil {
 			return "", err
 		}
@@ -167,10 +167,10 @@ func (f fixture) machineWorkloads() {
 // brokerSelf gets the SVID of the test's process over the Broker API, with that process as the broker.
 func (s site) brokerSelf() {
 	s.Helper()
-	own, err := workloadapi.FetchX509Context(s.Context(), workloadapi.WithAddr("unix://"+s.path("machine.sock")))
+	own, err := workloadapi.FetchX509Context(s.Context(), workloadapi.WithAddr("unix://"+s.Path("machine.sock")))
 	check(s.T, err)
 	config := tlsconfig.MTLSClientConfig(own.DefaultSVID(), own.Bundles, tlsconfig.AuthorizeAny())
-	conn, err := grpc.NewClient("unix:"+s.path("broker.sock"),
+	conn, err := grpc.NewClient("unix:"+s.Path("broker.sock"),
 		grpc.WithTransportCredentials(credentials.NewTLS(config)))
 	check(s.T, err)
 	defer conn.Close()

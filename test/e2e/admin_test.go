@@ -18,6 +18,7 @@ import (
 	"github.com/go-jose/go-jose/v4"
 
 	"github.com/chancery-project/chancery/test/apiserver"
+	"github.com/chancery-project/chancery/test/process"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -28,7 +29,7 @@ type operator struct {
 }
 
 func remoteOperator(t *testing.T, s *Server, env ...string) operator {
-	addrs, err := readAddrs(filepath.Join(s.Dir, s.yaml.AddrFile))
+	addrs, err := process.ReadAddresses(filepath.Join(s.Dir, s.yaml.AddrFile))
 	if err != nil {
 		t.Fatal(err)
 	}

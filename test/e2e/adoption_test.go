@@ -38,7 +38,7 @@ func (ca *testCA) crlPEM(number int64, valid time.Duration, revoked ...*x509.Cer
 }
 
 // addClient gives a client a leaf of a CA, followed by that CA's certificate.
-func (w *crlWorld) addClient(t *testing.T, name, id string, by *testCA) *x509.Certificate {
+func (w *crlHierarchy) addClient(t *testing.T, name, id string, by *testCA) *x509.Certificate {
 	f, err := by.issue(t.TempDir(), name, pkix.Name{}, id)
 	check(t, err)
 	leaf := pkitest.Must(parseCerts([]byte(readFile(t, f.Cert))))[0]
@@ -48,12 +48,12 @@ func (w *crlWorld) addClient(t *testing.T, name, id string, by *testCA) *x509.Ce
 }
 
 // admitted returns the sorted names of the clients that pass a test.
-func (w *crlWorld) admitted(passes func(name string) bool) string {
+func (w *crlHierarchy) admitted(passes func(name string) bool) string {
 	names := slices.Sorted(maps.Keys(w.clients))
 	return strings.Join(slices.DeleteFunc(names, func(name string) bool { return !passes(name) }), " ")
 }
 
-func (w *crlWorld) awaitAdmitted(t *testing.T, when string, e *Envoy, want string) {
+func (w *crlHierarchy) awaitAdmitted(t *testing.T, when string, e *Envoy, want string) {
 	t.Helper()
 	Eventually(t, waitTimeout, fmt.Sprintf("%s, Envoy admits %q", when, want), func() error {
 		if got := w.admitted(func(name string) bool {
@@ -91,7 +91,7 @@ func TestAdoptedCRLs(t *testing.T) {
 	openssl := testenv.Program(t, "openssl")
 	root := authority(t, "root", p256(t), nil)
 	cas := map[string]*testCA{}
-	w := &crlWorld{clients: map[string]certFiles{}}
+	w := &crlHierarchy{clients: map[string]certFiles{}}
 	const id = "spiffe://" + trustDomain + "/ns/foo/sa/web"
 	for _, name := range []string{"east", "north", "west"} {
 		cas[name] = authority(t, name, p256(t), root)
@@ -184,7 +184,7 @@ func TestIstioKeepsTheCRLsOfCacerts(t *testing.T) {
 		return nil
 	})
 	const id = "spiffe://cluster.local/ns/apps/sa/web"
-	w := &crlWorld{clients: map[string]certFiles{}}
+	w := &crlHierarchy{clients: map[string]certFiles{}}
 	w.addClient(t, "east", id, east)
 	w.addClient(t, "west", id, west)
 	own := w.clients["east"]
@@ -291,7 +291,7 @@ func TestFederationThroughROOTCA(t *testing.T) {
 	}
 	east := start("east.test")
 	west := start("west.test")
-	w := &crlWorld{clients: map[string]certFiles{}}
+	w := &crlHierarchy{clients: map[string]certFiles{}}
 	w.addClient(t, "east", east.id, east.issuer)
 	w.addClient(t, "west", west.id, west.issuer)
 	w.addClient(t, "east-as-west", west.id, east.issuer)

@@ -88,7 +88,7 @@ func TestD1EvidenceOfRealEnvoys(t *testing.T) {
 	pod := k.RunPod(t, k.Namespace(t, "evidence"), "web", "web-1", "node-a")
 	s := StartServer(t, k.StaticCluster(t))
 	a := StartAgent(t, s, AgentConfig{Pod: pod, Token: k.BoundToken(t, pod, time.Hour, audience)})
-	addr := WaitAddrs(t, a.Process, filepath.Join(a.dir, "addrs"))["metrics"]
+	addr := a.WaitAddresses(t, filepath.Join(a.dir, "addrs"))["metrics"]
 	a.waitEvidence(t, addr, 0, true) // no consumers yet
 
 	id := pod.SPIFFEID(trustDomain)
@@ -127,7 +127,7 @@ func TestD1EvidenceOfRealEnvoys(t *testing.T) {
 		t.Fatal(err)
 	}
 	a.Start(t)
-	addr = WaitAddrs(t, a.Process, filepath.Join(a.dir, "addrs"))["metrics"]
+	addr = a.WaitAddresses(t, filepath.Join(a.dir, "addrs"))["metrics"]
 	a.waitEvidence(t, addr, 3, false) // the stopped Envoy is assumed to still hold its SVID
 	a.WaitFor(t, waitTimeout, "has the Envoys back in their rows", func() error {
 		after := a.consumers(t)

@@ -38,7 +38,7 @@ var (
 func TestD22CRLsInEnvoy(t *testing.T) {
 	t.Parallel()
 	Tool(t, "envoy")
-	w := newCRLWorld(t)
+	w := newCRLHierarchy(t)
 	a := func(more ...any) []byte { return w.a.crl(t, append(more, w.revoked, userCertsOnly)...) }
 	b := w.b.crl(t, userCertsOnly)
 	for _, tc := range []struct {
@@ -89,8 +89,8 @@ func TestD22CRLsInEnvoy(t *testing.T) {
 	}
 }
 
-// crlWorld has two issuers under one root, and client certificates from each.
-type crlWorld struct {
+// crlHierarchy has two issuers under one root, and client certificates from each.
+type crlHierarchy struct {
 	root, a, b, stranger, namesake *crlIssuer
 
 	server  certFiles // from issuer a
@@ -139,13 +139,13 @@ func damaged(t testing.TB, crl []byte) []byte {
 	return pem.EncodeToMemory(block)
 }
 
-func newCRLWorld(t *testing.T) *crlWorld {
+func newCRLHierarchy(t *testing.T) *crlHierarchy {
 	t.Helper()
 	root := authority(t, "root", p256(t), nil)
 	issuer := func(name string, parent *testCA) *crlIssuer {
 		return &crlIssuer{testCA: authority(t, name, p256(t), parent)}
 	}
-	w := &crlWorld{
+	w := &crlHierarchy{
 		root: &crlIssuer{testCA: root}, a: issuer("issuer a", root), b: issuer("issuer b", root), namesake: issuer("issuer a", root),
 		stranger: issuer("stranger", authority(t, "other root", p256(t), nil)), clients: map[string]certFiles{},
 	}
@@ -170,7 +170,7 @@ func newCRLWorld(t *testing.T) *crlWorld {
 }
 
 // call makes a request on a connection of its own as one of the clients, and says whether the session was resumed.
-func (w *crlWorld) call(t testing.TB, addr, name string, sessions tls.ClientSessionCache) (resumed bool, err error) {
+func (w *crlHierarchy) call(t testing.TB, addr, name string, sessions tls.ClientSessionCache) (resumed bool, err error) {
 	t.Helper()
 	cert, err := tls.LoadX509KeyPair(w.clients[name].Cert, w.clients[name].Key)
 	if err != nil {
@@ -208,7 +208,7 @@ func (w *crlWorld) call(t testing.TB, addr, name string, sessions tls.ClientSess
 func TestD22NewCRLsEndSessions(t *testing.T) {
 	t.Parallel()
 	Tool(t, "envoy")
-	w := newCRLWorld(t)
+	w := newCRLHierarchy(t)
 	for name, key := range map[string]string{"own key": "", "configured key": strings.Repeat("k", 80)} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -263,7 +263,7 @@ func TestD22NewCRLsEndSessions(t *testing.T) {
 func TestD22LargeCRL(t *testing.T) {
 	t.Parallel()
 	Tool(t, "envoy")
-	w := newCRLWorld(t)
+	w := newCRLHierarchy(t)
 	parts := []any{userCertsOnly, w.revoked}
 	for i := range 50_000 - 1 {
 		parts = append(parts, new(big.Int).Add(new(big.Int).Lsh(big.NewInt(1), 157), big.NewInt(int64(i))))

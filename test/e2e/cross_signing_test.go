@@ -24,8 +24,8 @@ import (
 	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
-// crossWorld is a server with plugged-in files, an agent, and verifiers that each trust one root.
-type crossWorld struct {
+// crossSigningCA is a server with plugged-in files, an agent, and verifiers that each trust one root.
+type crossSigningCA struct {
 	t         *testing.T
 	dir       string
 	old, next *pkitest.CA
@@ -34,25 +34,25 @@ type crossWorld struct {
 	envoys    map[*pkitest.CA]*Envoy
 }
 
-func newCrossWorld(t *testing.T) *crossWorld {
+func newCrossSigningCA(t *testing.T) *crossSigningCA {
 	Tool(t, "envoy")
 	testenv.Program(t, "openssl")
-	return &crossWorld{
+	return &crossSigningCA{
 		t: t, dir: t.TempDir(), old: pkitest.New(t, "old", nil), next: pkitest.New(t, "new", nil),
 		pod:    Pod{Namespace: "foo", Name: "web", UID: "u", ServiceAccount: "web", ServiceAccountUID: "u", Node: "n"},
 		envoys: map[*pkitest.CA]*Envoy{},
 	}
 }
 
-func (w *crossWorld) plug(chain []*pkitest.CA, roots ...*pkitest.CA) {
+func (w *crossSigningCA) plug(chain []*pkitest.CA, roots ...*pkitest.CA) {
 	mountSecret(w.t, filepath.Join(w.dir, "ca"), pkitest.CACerts(chain, roots...))
 }
 
-func (w *crossWorld) rootFile(root *pkitest.CA) string {
+func (w *crossSigningCA) rootFile(root *pkitest.CA) string {
 	return filepath.Join(w.dir, root.Cert.Subject.CommonName+".pem")
 }
 
-func (w *crossWorld) start() {
+func (w *crossSigningCA) start() {
 	const issuer = "https://cluster.test"
 	t := w.t
 	key := pkitest.Must(rsa.GenerateKey(rand.Reader, 2048))
@@ -85,7 +85,7 @@ func (w *crossWorld) start() {
 }
 
 // verdicts returns what Go, OpenSSL and Envoy make of the workload's chain if they trust only one root.
-func (w *crossWorld) verdicts(root *pkitest.CA) (map[string]error, error) {
+func (w *crossSigningCA) verdicts(root *pkitest.CA) (map[string]error, error) {
 	text, err := os.ReadFile(filepath.Join(w.dir, "tls", "svid_combined.pem"))
 	if err != nil {
 		return nil, err
@@ -113,7 +113,7 @@ func (w *crossWorld) verdicts(root *pkitest.CA) (map[string]error, error) {
 }
 
 // accepted waits until all verifiers accept the chain with the given roots, and reject it with the other.
-func (w *crossWorld) accepted(old, next bool) {
+func (w *crossSigningCA) accepted(old, next bool) {
 	w.t.Helper()
 	Eventually(w.t, waitTimeout, "the verifiers agree", func() error {
 		for root, want := range map[*pkitest.CA]bool{w.old: old, w.next: next} {
@@ -131,7 +131,7 @@ func (w *crossWorld) accepted(old, next bool) {
 	})
 }
 
-func (w *crossWorld) reaches(text string) {
+func (w *crossSigningCA) reaches(text string) {
 	w.t.Helper()
 	Eventually(w.t, waitTimeout, "the rotation has "+text, func() error {
 		if out := MustRun(w.t, "rotate", "status", "-o", "json", "-c", w.server.Config); !strings.Contains(out, text) {
@@ -143,7 +143,7 @@ func (w *crossWorld) reaches(text string) {
 
 func TestCrossSignedRootWithRealVerifiers(t *testing.T) {
 	t.Parallel()
-	w := newCrossWorld(t)
+	w := newCrossSigningCA(t)
 	chain := []*pkitest.CA{pkitest.New(t, "issuer", w.next), pkitest.New(t, "", w.old, pkitest.Renews(w.next))}
 	w.plug(chain, w.old, w.next)
 	w.start()
@@ -174,7 +174,7 @@ func TestCrossSigningThroughARotationWithRealVerifiers(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			w := newCrossWorld(t)
+			w := newCrossSigningCA(t)
 			before, after := form.chains(t, w.old, w.next)
 			w.plug(before, w.old)
 			w.start()

@@ -60,7 +60,7 @@ func TestD24FederatedRootsInEnvoy(t *testing.T) {
 		root[name] = authority(t, name+" root", p256(t), nil)
 	}
 	const own, migrating, one, two = "spiffe://cluster.local/ns/foo/sa/web", "spiffe://kin.test/ns/foo/sa/web", "spiffe://one.test/vm", "spiffe://two.test/vm"
-	w := &crlWorld{clients: map[string]certFiles{}}
+	w := &crlHierarchy{clients: map[string]certFiles{}}
 	for client, c := range map[string]struct{ by, id string }{
 		"o": {"own", own}, "k": {"kin", migrating}, "1": {"one", one}, "2": {"two", two}, "x": {"one", "spiffe://one.test/another"},
 		"A": {"one", own}, "B": {"one", migrating}, "C": {"two", one}, "D": {"own", one}, "E": {"one", "spiffe://nowhere.test/vm"}, // forged
@@ -134,7 +134,7 @@ func TestD24FederationReachesProxies(t *testing.T) {
 	t.Parallel()
 	Tool(t, "envoy")
 	foreign := authority(t, "foreign root", p256(t), nil)
-	w := &crlWorld{clients: map[string]certFiles{}}
+	w := &crlHierarchy{clients: map[string]certFiles{}}
 	for client, id := range map[string]string{"foreign": "spiffe://foreign.test/vm", "forged": "spiffe://" + trustDomain + "/ns/foo/sa/web"} {
 		files, err := foreign.issue(t.TempDir(), client, pkix.Name{}, id)
 		if err != nil {

@@ -20,6 +20,8 @@ import (
 	"k8s.io/client-go/dynamic"
 	"k8s.io/client-go/tools/clientcmd"
 	"sigs.k8s.io/yaml"
+
+	"github.com/chancery-project/chancery/test/process"
 )
 
 // dynamicClient returns a dynamic client with admin credentials.
@@ -375,7 +377,7 @@ func TestPolicyWebhook(t *testing.T) {
 	if err := yaml.UnmarshalStrict([]byte(text), &o.Object); err != nil {
 		t.Fatal(err)
 	}
-	addrs, err := readAddrs(filepath.Join(m.server.Dir, "addrs"))
+	addrs, err := process.ReadAddresses(filepath.Join(m.server.Dir, "addrs"))
 	if err != nil {
 		t.Fatal(err)
 	}

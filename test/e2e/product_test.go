@@ -15,7 +15,6 @@ import (
 	"fmt"
 	"net/http"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -183,14 +182,7 @@ func (s *Server) Start(t testing.TB) {
 	s.Process = StartProcess(t, ProcessConfig{
 		Name: "server", Path: cmp.Or(s.binary, ChanceryBinary(t)), Args: []string{"server", "-c", s.Config}, Dir: s.Dir, Log: filepath.Join(s.Dir, "server.log"),
 	})
-	var addrs map[string]string
-	err := s.Await(waitTimeout, "listens", func() (err error) {
-		addrs, err = readAddrs(addrFile)
-		return err
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	addrs := s.WaitAddresses(t, addrFile)
 	s.Listen = addrs["listen"]
 	s.Metrics = addrs["metrics"]
 }
@@ -198,7 +190,7 @@ func (s *Server) Start(t testing.TB) {
 // WaitReady waits until /readyz succeeds.
 func (s *Server) WaitReady(t testing.TB) {
 	t.Helper()
-	s.WaitHTTP(t, waitTimeout, "http://"+s.Metrics+"/readyz")
+	s.Process.WaitReady(t, s.Metrics)
 }
 
 // readyNow returns the error from /readyz, or nil if the server is ready.
@@ -520,7 +512,7 @@ func (a *Agent) page(t testing.TB, path string) string {
 
 func (a *Agent) get(t testing.TB, path string) ([]byte, error) {
 	t.Helper()
-	addrs, err := readAddrs(filepath.Join(a.dir, "addrs"))
+	addrs, err := process.ReadAddresses(filepath.Join(a.dir, "addrs"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -534,15 +526,9 @@ func Run(t testing.TB, stdin string, args ...string) (stdout, stderr string, err
 }
 
 func runBinary(t testing.TB, binary, stdin string, args ...string) (stdout, stderr string, err error) {
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
-	cmd := exec.CommandContext(ctx, binary, args...)
-	var out, errs strings.Builder
-	cmd.Stdin = strings.NewReader(stdin)
-	cmd.Stdout = &out
-	cmd.Stderr = &errs
-	err = cmd.Run()
-	return out.String(), errs.String(), err
+	c := process.NewCommand(t, binary, args...).WithInput(stdin)
+	c.Limit = time.Minute
+	return c.Run()
 }
 
 // MustRun is Run for commands that should succeed; it returns standard output.

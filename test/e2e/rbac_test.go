@@ -310,7 +310,7 @@ func (k *Kube) permissions(t *testing.T, all []*unstructured.Unstructured) {
 	config := p.config
 	server := &Server{Dir: filepath.Join(p.dir, "data"), Config: config, Roots: filepath.Join(p.dir, "data", "roots.pem")}
 	server.Process = StartProcess(t, ProcessConfig{Name: "server", Path: p.binary, Args: []string{"server", "-c", config}, Dir: "/", As: p.as})
-	addrs := WaitAddrs(t, server.Process, filepath.Join(server.Dir, "addrs"))
+	addrs := server.WaitAddresses(t, filepath.Join(server.Dir, "addrs"))
 	server.Listen = addrs["listen"]
 	server.Metrics = addrs["metrics"]
 	server.WaitReady(t)

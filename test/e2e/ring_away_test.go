@@ -111,7 +111,7 @@ func (a *Agent) trusts(t testing.TB, roots string) {
 
 // readyAgent returns nil if the agent's /readyz reports ready, and the error otherwise.
 func readyAgent(t testing.TB, a *Agent) error {
-	addrs, err := readAddrs(filepath.Join(a.dir, "addrs"))
+	addrs, err := process.ReadAddresses(filepath.Join(a.dir, "addrs"))
 	if err != nil {
 		return err
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/spiffe/go-spiffe/v2/svid/jwtsvid"
 	"github.com/spiffe/go-spiffe/v2/svid/x509svid"
 
+	"github.com/chancery-project/chancery/test/process"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -99,7 +100,7 @@ func (m *move) checkSPIREAccepts(w *instance) {
 // checkOnlyWorkloadsTrustSPIRE checks that federated peers get SPIRE's root, and that admins and servers do not use it.
 func (m *move) checkOnlyWorkloadsTrustSPIRE(w *instance, theirs *x509svid.SVID) {
 	t := m.t
-	addrs, err := readAddrs(filepath.Join(m.server.Dir, m.server.yaml.AddrFile))
+	addrs, err := process.ReadAddresses(filepath.Join(m.server.Dir, m.server.yaml.AddrFile))
 	if err != nil {
 		t.Fatal(err)
 	}

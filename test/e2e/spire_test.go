@@ -520,7 +520,7 @@ func (f *federated) begins(profile string) {
 	if _, err := f.call(web); err == nil {
 		t.Fatal("SPIRE's workload trusts ours, before SPIRE federates")
 	}
-	addrs, err := readAddrs(filepath.Join(f.server.Dir, f.server.yaml.AddrFile))
+	addrs, err := process.ReadAddresses(filepath.Join(f.server.Dir, f.server.yaml.AddrFile))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -52,7 +52,7 @@ func TestStaticJWKS(t *testing.T) {
 	}
 
 	s.Process = StartChancery(t, "server", dir, "server", "-c", s.Config)
-	addrs := WaitAddrs(t, s.Process, filepath.Join(dir, "addrs"))
+	addrs := s.WaitAddresses(t, filepath.Join(dir, "addrs"))
 	s.Listen = addrs["listen"]
 	s.Metrics = addrs["metrics"]
 	s.WaitReady(t)

@@ -2,9 +2,6 @@ package e2e
 
 import (
 	"context"
-	"fmt"
-	"os"
-	"strings"
 	"sync"
 	"testing"
 
@@ -46,35 +43,6 @@ func ChanceryBinary(t testing.TB) string {
 func StartChancery(t testing.TB, name, dir string, args ...string) *Process {
 	t.Helper()
 	return StartProcess(t, ProcessConfig{Name: name, Path: ChanceryBinary(t), Args: args, Dir: dir})
-}
-
-// WaitAddrs waits for the addrFile of a server or agent (lines "listen=HOST:PORT", "metrics=HOST:PORT") and returns its
-// values by name.
-func WaitAddrs(t testing.TB, p *Process, file string) map[string]string {
-	t.Helper()
-	var addrs map[string]string
-	p.WaitFor(t, waitTimeout, "writes its addresses to "+file, func() (err error) {
-		addrs, err = readAddrs(file)
-		return err
-	})
-	return addrs
-}
-
-func readAddrs(file string) (map[string]string, error) {
-	data, err := os.ReadFile(file)
-	if err != nil {
-		return nil, err
-	}
-	addrs := map[string]string{}
-	for line := range strings.Lines(string(data)) {
-		if name, addr, ok := strings.Cut(strings.TrimSpace(line), "="); ok {
-			addrs[name] = addr
-		}
-	}
-	if len(addrs) == 0 {
-		return nil, fmt.Errorf("%s holds no address yet", file)
-	}
-	return addrs, nil
 }
 
 // releasedBinary returns the program of the last release.

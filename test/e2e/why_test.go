@@ -77,7 +77,7 @@ func (s *whySite) token(t *testing.T, p Pod) string {
 
 func (s *whySite) sidecar(t *testing.T, p Pod) *Agent {
 	a := StartAgent(t, s.Server, AgentConfig{Pod: p, Token: s.token(t, p), TTL: time.Hour, Labels: map[string]string{}})
-	a.WaitHTTP(t, waitTimeout, "http://"+WaitAddrs(t, a.Process, filepath.Join(a.dir, "addrs"))["metrics"]+"/readyz")
+	a.WaitHTTP(t, waitTimeout, "http://"+a.WaitAddresses(t, filepath.Join(a.dir, "addrs"))["metrics"]+"/readyz")
 	return a
 }
 

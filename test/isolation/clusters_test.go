@@ -112,14 +112,14 @@ func TestAnotherClusterOnlyRestricts(t *testing.T) {
 	finds := func(want ...string) {
 		t.Helper()
 		process.Eventually(t, waitTimeout, "the findings", func() error {
-			out, _ := exec.Command(w.bin, "status", "-c", w.path("server.yaml"), "-o", "json").Output()
+			out, _ := w.Admin(t, "status", "-o", "json").Output()
 			for _, id := range []string{"policy.conflict", "policy.inherited", "naming.conflict"} {
-				if len(out) == 0 || (want == nil && strings.Contains(string(out), id)) {
+				if len(out) == 0 || (want == nil && strings.Contains(out, id)) {
 					return fmt.Errorf("equal clusters have a finding:\n%s", out)
 				}
 			}
 			for _, text := range want {
-				if !strings.Contains(string(out), text) {
+				if !strings.Contains(out, text) {
 					return fmt.Errorf("the status lacks %q:\n%s", text, out)
 				}
 			}
@@ -152,15 +152,14 @@ func TestAnotherClusterOnlyRestricts(t *testing.T) {
 	process.Eventually(t, waitTimeout, "east inherits the denial", inherited)
 	finds("policy.inherited", "bank/ledger-deny restricts")
 	for cluster, want := range map[string]string{"east": "STRICT", otherCluster: "DISABLE", "": "give --cluster"} {
-		out, _ := exec.Command(w.bin, "policy", "explain", "--from", "intruder/a", "--to", "bank/ledger:8080",
-			"-c", w.path("server.yaml"),
+		out, _ := w.Admin(t, "policy", "explain", "--from", "intruder/a", "--to", "bank/ledger:8080",
 			"--cluster", cluster).CombinedOutput()
-		if !strings.Contains(string(out), want) || (cluster == "east" && !strings.Contains(string(out), "ledger-deny")) {
+		if !strings.Contains(out, want) || (cluster == "east" && !strings.Contains(out, "ledger-deny")) {
 			t.Errorf("policy explain --cluster %q lacks %q or the denial:\n%s", cluster, want, out)
 		}
 	}
 	process.Eventually(t, waitTimeout, "the denial is stored", func() error {
-		return exec.Command("grep", "-q", "intruder", w.path("policy-objects.json")).Run()
+		return exec.Command("grep", "-q", "intruder", w.Path("policy-objects.json")).Run()
 	})
 	w.lose(other)
 	if err := inherited(); err != nil {

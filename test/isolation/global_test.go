@@ -69,7 +69,7 @@ func TestInvariant13ARemoteClusterAddsOnlyEndpoints(t *testing.T) {
 	begin(t)
 	w, other := startTwoClusters(t, true)
 	shared := observe(t, &observer{name: "web's ADS for the global Service", intrudes: checkShared},
-		followExplicit(w.path("web.sock"), append([]string{"heartbeat/shared:80", "bank/absent:80"}, victimPorts...)...))
+		followExplicit(w.Path("web.sock"), append([]string{"heartbeat/shared:80", "bank/absent:80"}, victimPorts...)...))
 	shared.mu.Lock()
 	shared.baseline = map[string]proto.Message{} // so that every resource is checked
 	shared.mu.Unlock()
@@ -97,7 +97,7 @@ func TestInvariant13ARemoteClusterAddsOnlyEndpoints(t *testing.T) {
 	expect("10.9.0.1")
 
 	process.Eventually(t, waitTimeout, "the endpoint is saved", func() error {
-		return exec.Command("grep", "-q", "10.2.0.2:", w.path("mesh-global.json")).Run()
+		return exec.Command("grep", "-q", "10.2.0.2:", w.Path("mesh-global.json")).Run()
 	})
 	w.lose(other)
 	expect("10.2.0.2")

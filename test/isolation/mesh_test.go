@@ -8,15 +8,13 @@ import (
 	"net"
 	"net/http"
 	"os"
-	"os/exec"
-	"path/filepath"
 	"strings"
 	"time"
 
 	authn "k8s.io/api/authentication/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/chancery-project/chancery/internal/testenv"
+	"github.com/chancery-project/chancery/test/installation"
 	"github.com/chancery-project/chancery/test/internal/memory"
 	"github.com/chancery-project/chancery/test/process"
 )
@@ -27,7 +25,7 @@ const waitTimeout = process.Timeout
 // mesh is a server that reads every kind, the agents of shop/web and bank/ledger, and the Envoy of shop/web.
 type mesh struct {
 	*cluster
-	bin, dir                 string
+	installation.Installation
 	listen, linkerd, metrics string
 	roots                    *x509.CertPool
 	server                   *process.Process
@@ -49,12 +47,11 @@ func startMesh(c, other *cluster, isolated bool) *mesh {
 		names = "{name: " + otherCluster + "}, " + names
 	}
 	m := &mesh{
-		cluster: c, bin: testenv.Binary(t), dir: must(os.MkdirTemp("", "isolation")), // short enough for sockets
+		cluster: c, Installation: installation.New(t),
 		listen: process.FreeAddr(t), linkerd: process.FreeAddr(t), metrics: process.FreeAddr(t),
 		roots: x509.NewCertPool(),
 	}
-	t.Cleanup(func() { os.RemoveAll(m.dir) })
-	m.run(m.bin, "authority", "init", "-c", m.write("server.yaml", fmt.Sprintf(`
+	m.Write(t, "server.yaml", fmt.Sprintf(`
 trustDomain: cluster.local
 listen: %s
 metrics: %s
@@ -65,9 +62,10 @@ linkerd: {listen: %q, cluster: east}
 policy: {clusters: [%s], isolateClusters: %t}
 mesh: {clusters: [%[5]s], ztunnel: {}, egressNamespaces: ["*"],
   passthrough: true, kuma: {mode: enforce}, global: {clusters: [%[7]s]}}
-`, m.listen, m.metrics, clusters, m.linkerd, names, isolated, global)))
+`, m.listen, m.metrics, clusters, m.linkerd, names, isolated, global))
+	m.InitAuthority(t)
 	m.start()
-	m.roots.AppendCertsFromPEM(must(os.ReadFile(m.path("roots.pem"))))
+	m.roots.AppendCertsFromPEM([]byte(m.Read(t, "roots.pem")))
 	m.startEnvoy()
 	return m
 }
@@ -75,28 +73,28 @@ mesh: {clusters: [%[5]s], ztunnel: {}, egressNamespaces: ["*"],
 // startEnvoy starts a proxy that must accept the destinations of the victims and the tenants. Its ports are fixed, so
 // it has its own network namespace, and its admin API on a socket.
 func (m *mesh) startEnvoy() {
-	args := []string{"proxy", "bootstrap", "--socket", m.path("web.sock"), "--pod-ip", "10.1.0.1"}
+	args := []string{"proxy", "bootstrap", "--socket", m.Path("web.sock"), "--pod-ip", "10.1.0.1"}
 	for _, listener := range listenersTo(append(tenantPorts(), victimPorts...)) {
 		args = append(args, "--outbound", listener)
 	}
-	m.run(m.bin, append(args, "--envoy-admin", m.path("envoy.sock"), "--out", m.path("envoy.json"))...)
+	m.Command(m.t, append(args, "--envoy-admin", m.Path("envoy.sock"), "--out", m.Path("envoy.json"))...).Must()
 	process.Start(m.t, process.Config{Name: "envoy", Path: "unshare", Args: []string{
 		"--map-root-user", "--net", "sh", "-c", `ip link set lo up && exec "$@"`, "sh", process.Tool(m.t, "envoy"),
-		"-c", m.path("envoy.json"), "--concurrency", "1", "--disable-hot-restart",
+		"-c", m.Path("envoy.json"), "--concurrency", "1", "--disable-hot-restart",
 		"-l", "warn",
 	}})
 }
 
 // start starts the server and the agents.
 func (m *mesh) start() {
-	m.server = process.StartChancery(m.t, m.bin, "server", m.path("server.yaml"))
-	m.server.WaitHTTP(m.t, waitTimeout, "http://"+m.metrics+"/readyz")
+	m.server = m.Start(m.t, "server", "server.yaml")
+	m.server.WaitReady(m.t, m.metrics)
 	m.agents = []*process.Process{m.startAgent("shop", "web"), m.startAgent("bank", "ledger")}
 }
 
 func (m *mesh) startAgent(namespace, pod string) *process.Process {
-	m.write(pod+".token", m.token(namespace, pod, "chancery"))
-	config := m.write(pod+".yaml", fmt.Sprintf(`
+	m.Write(m.t, pod+".token", m.token(namespace, pod, "chancery"))
+	m.Write(m.t, pod+".yaml", fmt.Sprintf(`
 server: %q
 serverRoots: roots.pem
 cluster: east
@@ -106,7 +104,7 @@ labels: {app: %[2]s}
 identity: spiffe://cluster.local/ns/%[3]s/sa/%[2]s
 metrics: 127.0.0.1:0
 `, m.listen, pod, namespace))
-	return process.StartChancery(m.t, m.bin, "agent", config)
+	return m.Start(m.t, "agent", pod+".yaml")
 }
 
 // stop kills the server and the agents, and checks how much memory they have needed.
@@ -140,7 +138,7 @@ func (m *mesh) envoyPage(path string) (string, error) {
 	page, err := process.HTTPGet(&http.Client{Timeout: 10 * time.Second, Transport: &http.Transport{
 		DisableKeepAlives: true,
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-			return new(net.Dialer).DialContext(ctx, "unix", m.path("envoy.sock"))
+			return new(net.Dialer).DialContext(ctx, "unix", m.Path("envoy.sock"))
 		},
 	}}, "http://envoy"+path)
 	return string(page), err
@@ -153,17 +151,4 @@ func (m *mesh) token(namespace, pod, audience string) string {
 		Audiences:      []string{audience},
 		BoundObjectRef: &authn.BoundObjectReference{APIVersion: "v1", Kind: "Pod", Name: pod, UID: p.UID},
 	}))
-}
-
-func (m *mesh) path(name string) string { return filepath.Join(m.dir, name) }
-
-func (m *mesh) write(name, content string) string {
-	m.check(os.WriteFile(m.path(name), []byte(content), 0o600))
-	return m.path(name)
-}
-
-func (m *mesh) run(program string, args ...string) {
-	if out, err := exec.Command(program, args...).CombinedOutput(); err != nil {
-		m.t.Fatalf("%s %s: %v\n%s", program, strings.Join(args, " "), err, out)
-	}
 }

@@ -3,7 +3,6 @@ package isolation
 import (
 	"errors"
 	"fmt"
-	"os/exec"
 	"strings"
 	"testing"
 
@@ -66,9 +65,8 @@ func TestListingAPodOfAnotherNamespaceDoesNotAffectIt(t *testing.T) {
 	}
 	c.apply(objectsOf(fmt.Sprintf(listing, "ledger", "", "10.1.0.2", ref)))
 	show := func(service string) string {
-		cmd := exec.Command(w.bin, "naming", "show", service, "-o", "json", "-c", w.path("server.yaml"))
-		out, _ := cmd.CombinedOutput()
-		return string(out)
+		out, _ := w.Admin(t, "naming", "show", service, "-o", "json").CombinedOutput()
+		return out
 	}
 	for _, after := range []string{"the slices", "a restart"} {
 		process.Eventually(t, waitTimeout, "the exact reference counts", func() error {

@@ -50,7 +50,7 @@ func meshPermission(lists string) string {
 // The steps build on each other.
 func TestRealEnvoys(t *testing.T) {
 	const httpbin = "httpbin at localhost"
-	w := newWorld(t)
+	z := newZone(t)
 	_, port, _ := strings.Cut(external(t, "httpbin", httptest.NewServer).Listener.Addr().String(), ":")
 	egressPort := must(process.FreePort())
 	files := strings.Replace(string(must(os.ReadFile(filepath.Join(process.Root(t), "deploy/samples/kuma.yaml")))),
@@ -61,18 +61,18 @@ func TestRealEnvoys(t *testing.T) {
  metadata: {name: egress, labels: {kubernetes.io/service-name: egress}},
  ports: [{port: %[1]d}], endpoints: [{addresses: [127.0.0.1]}]}
 `, egressPort)
-	w.write("mesh.yaml", files)
+	z.WriteAtomically(t, "mesh.yaml", files)
 	secure := external(t, "us", httptest.NewTLSServer)
 	db := external(t, "db", httptest.NewServer)
 	tls := fmt.Sprintf("tls: {enabled: true, serverName: example.com, caCert: {inlineString: %q}}",
 		pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: secure.Certificate().Raw}))
-	w.apply(service("us", "kuma.io/service: api, kuma.io/protocol: http, region: us", secure, tls) +
-		service("eu", "kuma.io/service: api, kuma.io/protocol: http, region: eu", external(t, "eu", httptest.NewServer), "") +
+	z.Apply(t, service("us", "kuma.io/service: api, kuma.io/protocol: http, region: us", secure, tls)+
+		service("eu", "kuma.io/service: api, kuma.io/protocol: http, region: eu", external(t, "eu", httptest.NewServer), "")+
 		service("db", "kuma.io/service: db", db, ""))
-	w.serve("kuma: {mode: report}")
-	web := w.startPod("web", "httpbin", "api", "db")
-	backend := w.startPod("backend", "httpbin", "api", "db")
-	egress := w.startPod("egress", "db")
+	z.serve("kuma: {mode: report}")
+	web := z.startPod("web", "httpbin", "api", "db")
+	backend := z.startPod("backend", "httpbin", "api", "db")
+	egress := z.startPod("egress", "db")
 	step := func(name string, f func(t *testing.T)) {
 		if !t.Run(name, f) {
 			t.FailNow()
@@ -81,12 +81,12 @@ func TestRealEnvoys(t *testing.T) {
 	step("report", func(t *testing.T) {
 		backend.gets(t, "httpbin", httpbin)
 		backend.gets(t, "api", "us", "eu")
-		w.says(t, "mesh external", "web-to-httpbin\n  would lose access: default/backend, default/egress\n")
-		w.says(t, "mesh status", "2 workloads, such as default/backend, would lose access to ExternalService httpbin")
+		z.says(t, "mesh external", "web-to-httpbin\n  would lose access: default/backend, default/egress\n")
+		z.says(t, "mesh status", "2 workloads, such as default/backend, would lose access to ExternalService httpbin")
 	})
-	step("K22", func(t *testing.T) { w.says(t, "mesh status", "cannot be enforced while passthrough is on") })
+	step("K22", func(t *testing.T) { z.says(t, "mesh status", "cannot be enforced while passthrough is on") })
 
-	w.serve("passthrough: false, kuma: {mode: enforce}")
+	z.serve("passthrough: false, kuma: {mode: enforce}")
 	step("K4", func(t *testing.T) {
 		backend.gets(t, "httpbin", "503")
 		web.gets(t, "httpbin", httpbin)
@@ -97,36 +97,36 @@ func TestRealEnvoys(t *testing.T) {
 	})
 	toDB := permission("db", "app: backend", "kuma.io/service: db")
 	step("K21", func(t *testing.T) {
-		diff := w.run(w.bin, "policy", "diff", "@cluster",
-			w.write("new.yaml", toDB+service("db", "kuma.io/service: db", secure, "")),
-			"--kubeconfig", w.api.AdminKubeconfig)
+		diff := z.Command(t, "policy", "diff", "@cluster",
+			z.WriteAtomically(t, "new.yaml", toDB+service("db", "kuma.io/service: db", secure, "")),
+			"--kubeconfig", z.AdminKubeconfig).Must()
 		if !strings.Contains(diff, "default/backend gains access to ExternalService db") {
 			t.Error(diff)
 		}
-		w.apply(toDB)
+		z.Apply(t, toDB)
 		backend.gets(t, "db", "db")
-		w.apply(strings.Replace(toDB, "sources", "source", 1))
-		w.says(t, "mesh status", `unknown field "source"`)
+		z.Apply(t, strings.Replace(toDB, "sources", "source", 1))
+		z.says(t, "mesh status", `unknown field "source"`)
 		backend.gets(t, "db", "db")
-		backend.losesConnection(t, "db", func() { w.kubectl("delete", "trafficpermission", "db") })
+		backend.losesConnection(t, "db", func() { z.Kubectl(t, "delete", "trafficpermission", "db").Must() })
 		backend.gets(t, "db", "closed")
 	})
 	step("K19", func(t *testing.T) {
-		w.apply(permission("us", "kuma.io/service: web", "kuma.io/service: api, region: us"))
+		z.Apply(t, permission("us", "kuma.io/service: web", "kuma.io/service: api, region: us"))
 		web.gets(t, "api", "us")
-		w.apply(service("us", "kuma.io/service: api, kuma.io/protocol: http, region: us", secure,
+		z.Apply(t, service("us", "kuma.io/service: api, kuma.io/protocol: http, region: us", secure,
 			strings.Replace(tls, "example.com", "other.test", 1)))
 		web.counts(t, "api.*ssl.fail_verify_san", web, "api")
-		w.apply(service("us", "kuma.io/service: api, kuma.io/protocol: http, region: us", secure, tls))
+		z.Apply(t, service("us", "kuma.io/service: api, kuma.io/protocol: http, region: us", secure, tls))
 	})
 	step("K5", func(t *testing.T) {
-		w.write("mesh.yaml", strings.Replace(files, "2026-01-01", "2026-03-01", 1))
+		z.WriteAtomically(t, "mesh.yaml", strings.Replace(files, "2026-01-01", "2026-03-01", 1))
 		web.gets(t, "httpbin", "503")
 		backend.gets(t, "httpbin", httpbin)
-		w.write("mesh.yaml", files)
+		z.WriteAtomically(t, "mesh.yaml", files)
 	})
 
-	w.serve("passthrough: false, kuma: {mode: enforce, egress: default/egress}")
+	z.serve("passthrough: false, kuma: {mode: enforce, egress: default/egress}")
 	step("K26", func(t *testing.T) {
 		egress.counts(t, "egress_httpbin.rbac.allowed", web, "httpbin")
 		egress.counts(t, "egress_httpbin.rbac.denied", backend, "httpbin")
@@ -137,23 +137,23 @@ func TestRealEnvoys(t *testing.T) {
 		egress.counts(t, "egress_db.rbac.denied", web, "db")
 		web.gets(t, "db", "closed")
 		backend.gets(t, "api", "503", "403") // a TrafficPermission decides for us, and nothing for eu
-		w.apply(toDB)
+		z.Apply(t, toDB)
 		backend.gets(t, "db", "db")
 		web.gets(t, "db", "closed")
 	})
 	step("K20", func(t *testing.T) {
 		web.gets(t, "api", "us")
-		w.apply(permission("eu", "kuma.io/service: '*'", "kuma.io/service: api, region: eu"))
+		z.Apply(t, permission("eu", "kuma.io/service: '*'", "kuma.io/service: api, region: eu"))
 		web.gets(t, "api", "us", "eu")
 		backend.gets(t, "api", "eu")
 	})
 	step("K27,P3", func(t *testing.T) {
-		w.write("mesh.yaml", files+meshPermission("allow: [ALL], deny: [WEB]"))
+		z.WriteAtomically(t, "mesh.yaml", files+meshPermission("allow: [ALL], deny: [WEB]"))
 		web.gets(t, "httpbin", "403")
 		backend.gets(t, "httpbin", httpbin)
 	})
 	step("P2,P4,P5", func(t *testing.T) {
-		w.write("mesh.yaml", files+meshPermission("allow: [PART], allowWithShadowDeny: [WEB]"))
+		z.WriteAtomically(t, "mesh.yaml", files+meshPermission("allow: [PART], allowWithShadowDeny: [WEB]"))
 		backend.gets(t, "httpbin", "403")
 		web.gets(t, "httpbin", httpbin)
 		egress.counts(t, "egress_httpbin.rbac.shadow_denied", web, "httpbin")
@@ -161,29 +161,29 @@ func TestRealEnvoys(t *testing.T) {
 
 	step("the egress closes a connection without a permission", func(t *testing.T) {
 		onDB := func(lists string) string { return files + strings.Replace(meshPermission(lists), "httpbin", "db", 1) }
-		w.write("mesh.yaml", onDB("allow: [ALL]"))
+		z.WriteAtomically(t, "mesh.yaml", onDB("allow: [ALL]"))
 		web.gets(t, "db", "db")
-		web.losesConnection(t, "db", func() { w.write("mesh.yaml", onDB("allow: [ALL], deny: [WEB]")) })
+		web.losesConnection(t, "db", func() { z.WriteAtomically(t, "mesh.yaml", onDB("allow: [ALL], deny: [WEB]")) })
 		backend.gets(t, "db", "db")
 	})
 	step("a denial's prefix ends anywhere", func(t *testing.T) {
-		w.write("mesh.yaml", files+meshPermission("allow: [ALL], deny: [BACK]"))
+		z.WriteAtomically(t, "mesh.yaml", files+meshPermission("allow: [ALL], deny: [BACK]"))
 		egress.counts(t, "egress_httpbin.rbac.denied", backend, "httpbin")
 		backend.gets(t, "httpbin", "403")
 		web.gets(t, "httpbin", httpbin)
 	})
 	step("invalid and unsupported objects close their targets", func(t *testing.T) {
 		typo := meshPermission("allow: [ALL], denny: [WEB]")
-		w.write("mesh.yaml", files+strings.Replace(typo, "name: m,", "name: typo,", 1))
+		z.WriteAtomically(t, "mesh.yaml", files+strings.Replace(typo, "name: m,", "name: typo,", 1))
 		web.gets(t, "httpbin", "403")
 		backend.gets(t, "db", "db")
-		w.apply(service("db", "kuma.io/service: db", db, "tls: {enabled: true, caCert: {file: relative.pem}}"))
+		z.Apply(t, service("db", "kuma.io/service: db", db, "tls: {enabled: true, caCert: {file: relative.pem}}"))
 		backend.gets(t, "db", "closed")
-		w.write("mesh.yaml", files+meshPermission("allow: [PART], allowWithShadowDeny: [WEB]"))
+		z.WriteAtomically(t, "mesh.yaml", files+meshPermission("allow: [PART], allowWithShadowDeny: [WEB]"))
 		web.gets(t, "httpbin", httpbin)
 	})
 
-	w.serve("passthrough: false, kuma: {mode: report, egress: default/egress}")
+	z.serve("passthrough: false, kuma: {mode: report, egress: default/egress}")
 	step("report at the egress", func(t *testing.T) {
 		backend.gets(t, "httpbin", httpbin)
 		egress.counts(t, "egress_httpbin.rbac.shadow_denied", backend, "httpbin")
@@ -196,10 +196,10 @@ func TestRealEnvoys(t *testing.T) {
 	})
 	step("missing roots leave no plaintext", func(t *testing.T) {
 		for source, file := range map[string]string{"secret: ca": "/etc/chancery-secrets/ca/value", "file: /none/ca": "/none/ca"} {
-			w.apply(service("db", "kuma.io/service: db", db, ""))
+			z.Apply(t, service("db", "kuma.io/service: db", db, ""))
 			backend.gets(t, "db", "db")
-			w.apply(service("db", "kuma.io/service: db", db, "tls: {enabled: true, caCert: {"+source+"}}"))
-			w.says(t, "status", file)
+			z.Apply(t, service("db", "kuma.io/service: db", db, "tls: {enabled: true, caCert: {"+source+"}}"))
+			z.says(t, "status", file)
 			backend.gets(t, "db", "closed")
 		}
 	})

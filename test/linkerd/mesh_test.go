@@ -8,7 +8,6 @@ import (
 	"encoding/pem"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -20,6 +19,7 @@ import (
 	"github.com/chancery-project/chancery/internal/testenv"
 	"github.com/chancery-project/chancery/kube/names"
 	"github.com/chancery-project/chancery/test/apiserver"
+	"github.com/chancery-project/chancery/test/installation"
 	"github.com/chancery-project/chancery/test/process"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/pki/pkitest"
@@ -37,18 +37,6 @@ func check(t *testing.T, err error) {
 	}
 }
 
-func run(t *testing.T, program string, args ...string) []byte {
-	t.Helper()
-	var stderr strings.Builder
-	cmd := exec.Command(program, args...)
-	cmd.Stderr = &stderr
-	out, err := cmd.Output()
-	if err != nil {
-		t.Fatalf("%s %s: %v\n%s%s", program, strings.Join(args, " "), err, out, &stderr)
-	}
-	return out
-}
-
 // chancery returns $CHANCERY_BIN, or builds the program.
 func chancery(t *testing.T) string {
 	process.SkipShort(t)
@@ -58,8 +46,7 @@ func chancery(t *testing.T) string {
 // mesh is one Linkerd installation with its CA. Several can share an API server.
 type mesh struct {
 	*testing.T
-	api          *apiserver.Server
-	bin, dir     string
+	installation.Cluster
 	control, app string // namespaces
 	host         string // that the servers' Linkerd listeners bind
 	replicas     []*replica
@@ -69,11 +56,14 @@ type mesh struct {
 
 type replica struct {
 	*process.Process
-	config, linkerd, metrics string
+	config           string // the file's name in the installation
+	linkerd, metrics string
 }
 
 func newMesh(t *testing.T, api *apiserver.Server, bin, name, host string) *mesh {
-	m := &mesh{T: t, api: api, bin: bin, dir: t.TempDir(), control: name, app: name + "-app", host: host}
+	m := &mesh{T: t, control: name, app: name + "-app", host: host}
+	m.Installation = installation.Installation{Dir: t.TempDir(), Binary: bin}
+	m.Server = api
 	for _, ns := range []string{m.control, m.app} {
 		must(api.Client.CoreV1().Namespaces().Create(t.Context(),
 			&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: ns}}, metav1.CreateOptions{}))
@@ -84,13 +74,11 @@ func newMesh(t *testing.T, api *apiserver.Server, bin, name, host string) *mesh 
 // addReplica starts a server. The first one also creates the authority.
 func (m *mesh) addReplica(tokenReview, moreConfig string) *replica {
 	name := fmt.Sprint("server-", len(m.replicas))
-	dir := filepath.Join(m.dir, name)
 	r := &replica{
-		config: filepath.Join(dir, "server.yaml"), metrics: process.FreeAddr(m),
+		config: name + "/server.yaml", metrics: process.FreeAddr(m),
 		linkerd: fmt.Sprint(m.host, ":", must(process.FreePort())),
 	}
-	check(m.T, os.Mkdir(dir, 0o700))
-	check(m.T, os.WriteFile(r.config, fmt.Appendf(nil, `
+	m.Write(m.T, r.config, fmt.Sprintf(`
 trustDomain: cluster.local
 listen: 127.0.0.1:0
 metrics: %s
@@ -100,24 +88,23 @@ issuanceLog: log
 clusters: [{name: Kubernetes, issuer: %q, audiences: [chancery], kubeconfig: %[3]s, tokenReview: %[6]s}]
 linkerd: {listen: %q, controlNamespace: %[2]s}
 %[8]s
-`, r.metrics, m.control, m.api.AdminKubeconfig, name, m.api.Issuer, tokenReview, r.linkerd, moreConfig), 0o600))
+`, r.metrics, m.control, m.AdminKubeconfig, name, m.Issuer, tokenReview, r.linkerd, moreConfig))
 	m.replicas = append(m.replicas, r)
 	if len(m.replicas) == 1 {
-		m.command("authority", "init")
+		m.admin("authority", "init").Must()
 	}
 	m.start(r)
 	return r
 }
 
 func (m *mesh) start(r *replica) {
-	r.Process = process.StartChancery(m, m.bin, "server", r.config)
-	r.WaitHTTP(m, timeout, "http://"+r.metrics+"/readyz")
+	r.Process = m.Start(m.T, "server", r.config)
+	r.WaitReady(m.T, r.metrics)
 }
 
-// command runs an admin command on the newest replica.
-func (m *mesh) command(args ...string) []byte {
-	m.Helper()
-	return run(m.T, m.bin, append(args, "-c", m.replicas[len(m.replicas)-1].config)...)
+// admin returns an admin command for the newest replica.
+func (m *mesh) admin(args ...string) process.Command {
+	return m.Command(m.T, append(args, "-c", m.Path(m.replicas[len(m.replicas)-1].config))...)
 }
 
 func (m *mesh) name(namespace, account string) string {
@@ -128,7 +115,7 @@ func (m *mesh) name(namespace, account string) string {
 func (m *mesh) publishedRoots(n int) (roots string) {
 	m.Helper()
 	process.Eventually(m, timeout, "the roots are published", func() error {
-		c, err := m.api.Client.CoreV1().ConfigMaps(m.control).Get(m.Context(),
+		c, err := m.Client.CoreV1().ConfigMaps(m.control).Get(m.Context(),
 			names.LinkerdConfigMap, metav1.GetOptions{})
 		if err != nil {
 			return err
@@ -154,7 +141,7 @@ func (m *mesh) progress() (phase string, waiting map[string][]string) {
 		}
 		Past []struct{ Outcome string }
 	}
-	check(m.T, json.Unmarshal(m.command("rotate", "status", "-o", "json"), &status))
+	check(m.T, json.Unmarshal([]byte(m.admin("rotate", "status", "-o", "json").MustOutput()), &status))
 	if status.Rotation == nil {
 		return status.Past[0].Outcome, nil
 	}

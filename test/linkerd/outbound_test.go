@@ -151,7 +151,7 @@ func protocolsOf(port int) *http.Protocols {
 // startCart starts the Service's pods. Each answers with its address and, over HTTP, its client's identity.
 func (m *mesh) startCart(roots string) {
 	for i, ip := range cartPods {
-		run(m.T, "ip", "address", "add", ip+"/32", "dev", "lo")
+		process.NewCommand(m.T, "ip", "address", "add", ip+"/32", "dev", "lo").Must()
 		m.startProxy(m.inject(fmt.Sprint("cart-", i), "cart", roots), "LINKERD2_PROXY_INBOUND_PORTS=8080,8081,9000",
 			fmt.Sprint("LINKERD2_PROXY_INBOUND_LISTEN_ADDR=", ip, ":", inboundPort),
 			"LINKERD2_PROXY_INBOUND_DEFAULT_POLICY=deny")
@@ -188,10 +188,11 @@ func (m *mesh) startCaller(roots string) {
 		"LINKERD2_PROXY_DESTINATION_PROFILE_NETWORKS="+serviceCIDR+",192.0.2.0/24",
 		"LINKERD2_PROXY_DESTINATION_PROFILE_INITIAL_TIMEOUT=1m", "LINKERD2_PROXY_OUTBOUND_CONNECT_TIMEOUT=1m",
 		"LINKERD2_PROXY_OUTBOUND_DISCOVERY_IDLE_TIMEOUT=1h")
-	run(m.T, "ip", "address", "add", callerIP+"/32", "dev", "lo")
-	run(m.T, "ip", "route", "add", serviceCIDR, "dev", "lo")
-	run(m.T, "chroot", process.Tool(m, "node"), "iptables", "-w", "-t", "nat", "-A", "OUTPUT", "-p", "tcp",
-		"-s", callerIP, "-d", serviceCIDR+","+cartPods[0], "-j", "REDIRECT", "--to-ports", port)
+	process.NewCommand(m.T, "ip", "address", "add", callerIP+"/32", "dev", "lo").Must()
+	process.NewCommand(m.T, "ip", "route", "add", serviceCIDR, "dev", "lo").Must()
+	process.NewCommand(m.T, "chroot", process.Tool(m, "node"), "iptables", "-w", "-t", "nat", "-A", "OUTPUT",
+		"-p", "tcp",
+		"-s", callerIP, "-d", serviceCIDR+","+cartPods[0], "-j", "REDIRECT", "--to-ports", port).Must()
 }
 
 func callCart(port int) (string, error) { return callFromWeb(cartIP, port) }
@@ -267,7 +268,7 @@ func (m *mesh) callServices() {
 
 	// After the restart, every watch is new and presents a revoked certificate.
 	time.Sleep(time.Until(issued.Add(2 * time.Second)))
-	m.command("revoke", "--issued-before", "1s")
+	m.admin("revoke", "--issued-before", "1s").Must()
 	server.Kill()
 	m.start(server)
 	m.permit("nobody")
@@ -285,7 +286,7 @@ func (m *mesh) callServices() {
 	}
 
 	cart := "spiffe://cluster.local/ns/" + m.app + "/sa/cart"
-	m.command("revoke", cart)
+	m.admin("revoke", cart).Must()
 	process.Eventually(m, timeout, "the revoked pods are closed", func() error {
 		for i := range 20 {
 			if answer, _ := callCart([]int{80, greeterPort}[i%2]); strings.HasPrefix(answer, "192.") {
@@ -294,6 +295,6 @@ func (m *mesh) callServices() {
 		}
 		return nil
 	})
-	m.command("restore", cart)
+	m.admin("restore", cart).Must()
 	m.awaitCart(80, identified...)
 }

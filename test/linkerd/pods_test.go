@@ -44,7 +44,7 @@ func (m *mesh) createPod(namespace, name, account string, roots corev1.EnvVar) *
 		Name: "linkerd-proxy", Image: "proxy", Env: append([]corev1.EnvVar{roots}, m.injected...),
 		RestartPolicy: new(corev1.ContainerRestartPolicyAlways),
 	}}
-	return must(m.api.CreatePod(m.Context(), p))
+	return must(m.CreatePod(m.Context(), p))
 }
 
 // inject creates a pod as Linkerd's injector would, and the key and CSR that its proxy makes at start.
@@ -53,7 +53,7 @@ func (m *mesh) inject(name, account, roots string) *workload {
 		pod: m.createPod(m.app, name, account, corev1.EnvVar{Value: roots}), name: m.name(m.app, account), roots: roots,
 		key: must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader)),
 	}
-	w.token = must(m.api.RequestToken(m.Context(), m.app, account, authn.TokenRequestSpec{
+	w.token = must(m.RequestToken(m.Context(), m.app, account, authn.TokenRequestSpec{
 		Audiences:      []string{"identity.l5d.io"},
 		BoundObjectRef: &authn.BoundObjectReference{APIVersion: "v1", Kind: "Pod", Name: name, UID: w.pod.UID},
 	}))
@@ -73,7 +73,7 @@ func (m *mesh) controlPod(name string) *corev1.Pod {
 
 // setState reports the state of a pod's containers, as the kubelet would.
 func (m *mesh) setState(p *corev1.Pod, phase corev1.PodPhase, state corev1.ContainerState) {
-	pods := m.api.Client.CoreV1().Pods(p.Namespace)
+	pods := m.Client.CoreV1().Pods(p.Namespace)
 	p = must(pods.Get(m.Context(), p.Name, metav1.GetOptions{}))
 	p.Status.Phase = phase
 	p.Status.InitContainerStatuses = []corev1.ContainerStatus{{Name: "linkerd-proxy", State: state}}

@@ -125,21 +125,19 @@ func (m *mesh) enforcePolicies() {
 
 func (m *mesh) kubectl(args ...string) {
 	m.Helper()
-	run(m.T, process.Tool(m, "kubernetes/bin/kubectl"),
-		append(args, "--kubeconfig", m.api.AdminKubeconfig, "--cache-dir", m.dir, "-n", m.app)...)
+	m.Kubectl(m.T, append(args, "-n", m.app)...).Must()
 }
 
 func (m *mesh) apply(objects string) {
 	m.Helper()
-	file := filepath.Join(m.dir, "objects.yaml")
-	check(m.T, os.WriteFile(file, []byte(objects), 0o600))
-	m.kubectl("apply", "-f", file)
+	m.kubectl("apply", "-f", m.Write(m.T, "objects.yaml", objects))
 }
 
 // serveBehind starts the pod's application, and redirects the client's connections to its proxy as linkerd-init would.
 func (m *mesh) serveBehind(p *realProxy) {
-	run(m.T, "chroot", process.Tool(m, "node"), "iptables", "-w", "-t", "nat", "-A", "OUTPUT", "-p", "tcp",
-		"-s", clientIP, "-d", podIP, "-j", "REDIRECT", "--to-ports", p.inboundPort())
+	process.NewCommand(m.T, "chroot", process.Tool(m, "node"), "iptables", "-w", "-t", "nat", "-A", "OUTPUT",
+		"-p", "tcp",
+		"-s", clientIP, "-d", podIP, "-j", "REDIRECT", "--to-ports", p.inboundPort()).Must()
 	web := must(net.Listen("tcp", httpAddr))
 	echo := must(net.Listen("tcp", echoAddr))
 	m.Cleanup(func() { web.Close(); echo.Close() })

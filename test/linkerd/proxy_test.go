@@ -64,9 +64,9 @@ func TestRealProxy(t *testing.T) {
 func isolate(t *testing.T, bin string) bool {
 	const marker = "CHANCERY_TEST_ISOLATED"
 	if os.Getenv(marker) != "" {
-		run(t, "ip", "link", "set", "lo", "up")
+		process.NewCommand(t, "ip", "link", "set", "lo", "up").Must()
 		for _, ip := range []string{serverIP, podIP, clientIP} {
-			run(t, "ip", "address", "add", ip+"/32", "dev", "lo")
+			process.NewCommand(t, "ip", "address", "add", ip+"/32", "dev", "lo").Must()
 		}
 		return true
 	}

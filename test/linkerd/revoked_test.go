@@ -42,8 +42,8 @@ func TestAPolicyLosesARevokedIdentityUntilItIsRestored(t *testing.T) {
 	}
 	alice := "spiffe://cluster.local/ns/" + m.app + "/sa/alice"
 	expect("at first", m.name(m.app, "alice"), alice)
-	m.command("revoke", alice)
+	m.admin("revoke", alice).Must()
 	expect("after the revocation")
-	m.command("restore", alice)
+	m.admin("restore", alice).Must()
 	expect("after the restore", m.name(m.app, "alice"), alice)
 }

@@ -64,14 +64,14 @@ func (m *mesh) rotateRoot(start func(*workload) *proxy, meanwhile func()) {
 	unstarted := m.inject("job", "job", old).pod // has never called, and would start with the old root
 	m.started(control, time.Now())
 
-	m.command("rotate", "start", "--root")
+	m.admin("rotate", "start", "--root").Must()
 	both := m.publishedRoots(2)
 	web = m.restart(web, old, start) // as if the injector had yet to see the new roots
 	if meanwhile != nil {
 		meanwhile()
 	}
 	m.awaitPhase("distribute", web, web.pod, control, unstarted)
-	m.Logf("%s", m.command("rotate", "status"))
+	m.Logf("%s", m.admin("rotate", "status").MustOutput())
 
 	web = m.restart(web, both, start)
 	m.terminate(unstarted)
@@ -115,9 +115,9 @@ func TestInvariant4RotationsWaitForRestarts(t *testing.T) {
 		m := newMesh(t, api, bin, "adopted", "127.0.0.1")
 		m.addReplica("never", quickRotations+"\nrotation: {crossSign: true}\nissuer: {tls: "+m.linkerdIssuer()+"}")
 		web := m.standIn(m.inject("web", "web", m.publishedRoots(1)))
-		m.command("rotate", "start", "--root", "--new-root", "generate")
+		m.admin("rotate", "start", "--root", "--new-root", "generate").Must()
 		m.publishedRoots(2)
-		if out, err := m.try("rotate", "cross-certificate", "resume"); err == nil {
+		if out, err := m.admin("rotate", "cross-certificate", "resume").CombinedOutput(); err == nil {
 			t.Error("it resumes:", out)
 		}
 		m.awaitPhase("distribute", web, web.pod)
@@ -127,7 +127,7 @@ func TestInvariant4RotationsWaitForRestarts(t *testing.T) {
 		m := newMesh(t, api, bin, "moving", "127.0.0.1")
 		server := m.addReplica("always", quickRotations)
 		web := m.standIn(m.inject("web", "web", m.publishedRoots(1)))
-		m.command("trust", "migrate", "start", "--to", "mesh.example")
+		m.admin("trust", "migrate", "start", "--to", "mesh.example").Must()
 		m.awaitPhase("distribute", web, web.pod)
 		web = m.restart(web, m.publishedRoots(2), m.standIn)
 		m.awaitPhase("retire", web, web.pod)
@@ -140,12 +140,12 @@ func TestInvariant4RotationsWaitForRestarts(t *testing.T) {
 
 		serial := fmt.Sprintf("%x", leaf.SerialNumber.Bytes())
 		process.Eventually(t, timeout, "the issuance log has the certificate", func() error {
-			if found := m.command("log", "search", "--since", "1h"); !strings.Contains(string(found), serial) {
+			if found := m.admin("log", "search", "--since", "1h").MustOutput(); !strings.Contains(found, serial) {
 				return fmt.Errorf("%s is not in:\n%s", serial, found)
 			}
 			return nil
 		})
-		m.command("revoke", leaf.URIs[0].String())
+		m.admin("revoke", leaf.URIs[0].String()).Must()
 		if _, err := m.certify(t.Context(), web.workload, server.linkerd); status.Code(err) != codes.PermissionDenied {
 			t.Errorf("after the revocation: %v", err)
 		}
@@ -155,11 +155,11 @@ func TestInvariant4RotationsWaitForRestarts(t *testing.T) {
 // rotateWithoutRestarts follows "Rotate the root" in the manual, up to the end of the rotation.
 func (m *mesh) rotateWithoutRestarts(running *proxy) {
 	m.Helper()
-	m.command("rotate", "start", "--root")
+	m.admin("rotate", "start", "--root").Must()
 	m.publishedRoots(2)
-	m.command("rotate", "cross-certificate", "resume")
+	m.admin("rotate", "cross-certificate", "resume").Must()
 	m.awaitPhase("done", running)
-	if out := string(m.command("rotate", "status")); strings.Contains(out, "overridden") {
+	if out := m.admin("rotate", "status").MustOutput(); strings.Contains(out, "overridden") {
 		m.Error(out)
 	}
 }
@@ -184,23 +184,24 @@ func TestARootRotationNeedsNoRestart(t *testing.T) {
 		must(m.certify(t.Context(), fresh, r.linkerd))
 	}
 	m.terminate(fresh.pod)
-	if out, _ := m.try("status"); strings.Contains(out, "cross") || strings.Contains(out, "Linkerd") {
+	if out, _ := m.admin("status").CombinedOutput(); strings.Contains(out, "cross") || strings.Contains(out, "Linkerd") {
 		t.Errorf("a finding: %s", out)
 	}
 	const pods = ": linkerd-app/web, linkerd/linkerd-destination\n"
-	if out, _ := m.try("rotate", "status"); !strings.Contains(out, "which waits for them"+pods) {
+	if out, _ := m.admin("rotate", "status").CombinedOutput(); !strings.Contains(out, "which waits for them"+pods) {
 		t.Error(out)
 	}
-	if out, err := m.try("rotate", "cross-certificate", "stop"); err == nil || !strings.Contains(out, "--force"+pods) {
+	if out, err := m.admin("rotate", "cross-certificate", "stop").CombinedOutput(); err == nil ||
+		!strings.Contains(out, "--force"+pods) {
 		t.Fatalf("%v: %s", err, out)
 	}
-	m.command("rotate", "cross-certificate", "stop", "--force")
+	m.admin("rotate", "cross-certificate", "stop", "--force").Must()
 	m.awaitFinding("is no longer served")
-	m.command("rotate", "cross-certificate", "resume")
+	m.admin("rotate", "cross-certificate", "resume").Must()
 
-	m.command("rotate", "start", "--root")
+	m.admin("rotate", "start", "--root").Must()
 	both := m.publishedRoots(2)
-	m.command("rotate", "cross-certificate", "resume")
+	m.admin("rotate", "cross-certificate", "resume").Must()
 	m.awaitPhase("distribute", web, web.pod, control)
 	web = m.restart(web, both, m.standIn)
 	m.started(control, time.Now())

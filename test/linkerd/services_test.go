@@ -67,7 +67,7 @@ func TestPoliciesOutlastARevocationByTime(t *testing.T) {
 	bin := chancery(t)
 	m := newMesh(t, apiserver.Start(t, ""), bin, "linkerd", "127.0.0.1")
 	m.addReplica("never", "publishing: {linkerd: true}\npolicy: {clusters: [{name: Kubernetes}]}")
-	cart := must(m.api.Client.CoreV1().Services(m.app).Create(t.Context(), &corev1.Service{
+	cart := must(m.Client.CoreV1().Services(m.app).Create(t.Context(), &corev1.Service{
 		ObjectMeta: metav1.ObjectMeta{Name: "cart"},
 		Spec:       corev1.ServiceSpec{Ports: []corev1.ServicePort{{Port: 80, AppProtocol: new("http")}}},
 	}, metav1.CreateOptions{})).Spec.ClusterIP
@@ -79,7 +79,7 @@ func TestPoliciesOutlastARevocationByTime(t *testing.T) {
 	}
 
 	time.Sleep(2 * time.Second) // so that the certificate is old enough
-	m.command("revoke", "--issued-before", "1s")
+	m.admin("revoke", "--issued-before", "1s").Must()
 	for i := range 300 { // more than a connection to the main listener may have
 		if policy, err := watchAddress(ctx, conn, cart); policy.GetProtocol().GetHttp1() == nil {
 			t.Fatalf("outbound watch %d: got %v and %v", i, policy, err)
@@ -91,7 +91,7 @@ func TestPoliciesOutlastARevocationByTime(t *testing.T) {
 		t.Fatalf("after a revocation by time: got %v and %v", policy, err)
 	}
 
-	m.command("revoke", "spiffe://cluster.local/ns/"+m.app+"/sa/web")
+	m.admin("revoke", "spiffe://cluster.local/ns/"+m.app+"/sa/web").Must()
 	if policy, err := port.Recv(); err != nil || len(policy.GetAuthorizations()) > 0 {
 		t.Errorf("the port of a revoked identity is not closed: got %v and %v", policy, err)
 	}

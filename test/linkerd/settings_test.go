@@ -2,8 +2,6 @@ package linkerd
 
 import (
 	"fmt"
-	"os"
-	"os/exec"
 	"strings"
 	"testing"
 
@@ -19,7 +17,7 @@ const servingPolicies = "publishing: {linkerd: true}\npolicy: {clusters: [{name:
 
 // install writes the ConfigMap in which Linkerd's chart records a default policy, or deletes it for "".
 func (m *mesh) install(defaultPolicy string) {
-	maps := m.api.Client.CoreV1().ConfigMaps(m.control)
+	maps := m.Client.CoreV1().ConfigMaps(m.control)
 	c := &corev1.ConfigMap{
 		ObjectMeta: metav1.ObjectMeta{Name: "linkerd-config"},
 		Data:       map[string]string{"values": "proxy:\n  defaultInboundPolicy: " + defaultPolicy},
@@ -31,17 +29,11 @@ func (m *mesh) install(defaultPolicy string) {
 	}
 }
 
-// try runs an admin command that may fail, and returns all of its output.
-func (m *mesh) try(args ...string) (string, error) {
-	out, err := exec.Command(m.bin, append(args, "-c", m.replicas[len(m.replicas)-1].config)...).CombinedOutput()
-	return string(out), err
-}
-
 // awaitFinding waits until `status` has a text or, for "", no finding at all.
 func (m *mesh) awaitFinding(text string) {
 	m.Helper()
 	process.Eventually(m, timeout, "status reports "+text, func() error {
-		out, err := m.try("status")
+		out, err := m.admin("status").CombinedOutput()
 		if (err == nil) != (text == "") || !strings.Contains(strings.Join(strings.Fields(out), " "), text) {
 			return fmt.Errorf("%v: %s", err, out)
 		}
@@ -75,7 +67,7 @@ func TestProxiesKeepLinkerdsDefaultPolicy(t *testing.T) {
 	}
 	plain := apiserver.NewPod("plain", "plain", "node-1")
 	plain.Namespace = m.app
-	must(m.api.CreatePod(t.Context(), plain))
+	must(m.CreatePod(t.Context(), plain))
 	m.awaitFinding("") // there is no ConfigMap, but no proxy either
 
 	roots := m.publishedRoots(1)
@@ -90,7 +82,7 @@ func TestProxiesKeepLinkerdsDefaultPolicy(t *testing.T) {
 	fromInjector("deny")
 	m.awaitFinding("")
 	for pod, want := range map[string]string{"web": "denied", "plain": "allowed"} {
-		out, _ := m.try("policy", "explain", "--from", "a/b", "--to", m.app+"/"+pod+":8080")
+		out, _ := m.admin("policy", "explain", "--from", "a/b", "--to", m.app+"/"+pod+":8080").CombinedOutput()
 		if !strings.HasPrefix(out, want) {
 			t.Errorf("%s: want %s, got %s", pod, want, out)
 		}
@@ -110,16 +102,17 @@ func TestProxiesKeepLinkerdsDefaultPolicy(t *testing.T) {
 	m.start(server)
 	m.watchDefault(web, "deny") // and not the stored one first
 
-	config := strings.Replace(string(must(os.ReadFile(server.config))), "linkerd: {listen",
+	config := strings.Replace(m.Read(t, server.config), "linkerd: {listen",
 		"linkerd: {defaultPolicy: all-authenticated, listen", 1)
-	check(t, os.WriteFile(server.config, []byte(config), 0o600))
+	m.Write(t, server.config, config)
 	restart()
 	m.watchDefault(web, "all-authenticated")
 	m.awaitFinding("linkerd.defaultPolicy is all-authenticated, but Linkerd has deny")
 
 	config = strings.Replace(config, "linkerd: {default", "linkerd: {proxyEnv: {LINKERD2_PROXY_LOG: warn}, default", 1)
-	check(t, os.WriteFile(server.config, []byte(config), 0o600))
-	if out, err := m.try("server"); err == nil || !strings.Contains(out, "linkerd.proxyEnv needs policy.webhook") {
+	m.Write(t, server.config, config)
+	if out, err := m.admin("server").CombinedOutput(); err == nil ||
+		!strings.Contains(out, "linkerd.proxyEnv needs policy.webhook") {
 		t.Errorf("%v: %s", err, out)
 	}
 }

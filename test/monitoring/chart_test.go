@@ -3,8 +3,6 @@ package monitoring
 import (
 	"maps"
 	"os"
-	"os/exec"
-	"path/filepath"
 	"reflect"
 	"slices"
 	"strings"
@@ -12,6 +10,7 @@ import (
 
 	"sigs.k8s.io/yaml"
 
+	"github.com/chancery-project/chancery/test/installation"
 	"github.com/chancery-project/chancery/test/process"
 	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
@@ -24,35 +23,12 @@ const (
 
 func must[T any](v T, err error) T { return pkitest.Must(v, err) }
 
-func run(t *testing.T, program string, args ...string) string {
-	t.Helper()
-	out, err := exec.CommandContext(t.Context(), program, args...).CombinedOutput()
-	if err != nil {
-		t.Fatalf("%s %s: %v\n%s", program, strings.Join(args, " "), err, out)
-	}
-	return string(out)
-}
-
 func decode[T any](t *testing.T, data []byte) (v T) {
 	t.Helper()
 	if err := yaml.Unmarshal(data, &v); err != nil {
 		t.Fatalf("%v in:\n%s", err, data)
 	}
 	return v
-}
-
-// write stores a string as it is, and anything else as YAML.
-func write(t *testing.T, dir, name string, content any) string {
-	t.Helper()
-	text, ok := content.(string)
-	if !ok {
-		text = string(must(yaml.Marshal(content)))
-	}
-	path := filepath.Join(dir, name)
-	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	return path
 }
 
 type labels = map[string]string
@@ -69,16 +45,17 @@ type object struct {
 
 func spec[T any](t *testing.T, o object) T { return decode[struct{ Spec T }](t, o.text).Spec }
 
-func helmArgs(args ...string) []string {
-	return append([]string{"template", "chancery", chart, "-n", "ca", "--no-hooks", "--kube-version", "1.34.0",
-		"--set", "image=chancery,monitoring.enabled=true"}, args...)
+func helmTemplate(t *testing.T, flags ...string) process.Command {
+	t.Helper()
+	flags = append([]string{"--no-hooks", "--set", "monitoring.enabled=true"}, flags...)
+	return installation.HelmTemplate(t, "ca", flags...)
 }
 
 // render returns the chart's objects by KIND/NAME, with monitoring enabled.
 func render(t *testing.T, args ...string) map[string]object {
 	t.Helper()
 	all := map[string]object{}
-	for text := range strings.SplitSeq(run(t, process.Tool(t, "kubernetes/bin/helm"), helmArgs(args...)...), "\n---\n") {
+	for text := range strings.SplitSeq(helmTemplate(t, args...).Must(), "\n---\n") {
 		o := decode[object](t, []byte(text))
 		o.text = []byte(text)
 		all[o.Kind+"/"+o.Metadata.Name] = o
@@ -142,8 +119,8 @@ func TestValues(t *testing.T) {
 		"alerts.runbookURL=alerts.md": "runbookURL", "interval=10m": "interval",
 		"alerts.ignoredFindings={crl.*}": "ignoredFindings",
 	} {
-		helm := exec.Command(process.Tool(t, "kubernetes/bin/helm"), helmArgs("--set", "monitoring."+value)...)
-		if out, err := helm.CombinedOutput(); err == nil || !strings.Contains(string(out), want) {
+		helm := helmTemplate(t, "--set", "monitoring."+value)
+		if out, err := helm.CombinedOutput(); err == nil || !strings.Contains(out, want) {
 			t.Errorf("%s: want an error with %q, got %v: %.300s", value, want, err, out)
 		}
 	}

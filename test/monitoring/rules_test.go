@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/chancery-project/chancery/test/installation"
 	"github.com/chancery-project/chancery/test/process"
 )
 
@@ -42,16 +43,16 @@ func rulesOf(t *testing.T, objects map[string]object) ruleFile {
 func TestPromtool(t *testing.T) {
 	t.Parallel()
 	promtool := process.Tool(t, "prometheus/usr/bin/promtool")
-	dir := t.TempDir()
+	files := installation.Installation{Dir: t.TempDir()}
 	objects := render(t, withOperator, "--set", "monitoring.alerts.runbookURL=http://docs.test/alerts")
-	rendered := write(t, dir, "all.yaml", spec[any](t, objects["PrometheusRule/chancery"]))
-	run(t, promtool, "check", "rules", "--lint-fatal", rendered, chart+"/files/alerts.yaml")
-	together := write(t, dir, "together.yaml", string(must(os.ReadFile("testdata/together.yaml"))))
-	run(t, promtool, "test", "rules", together)
+	rendered := files.WriteYAML(t, "all.yaml", spec[any](t, objects["PrometheusRule/chancery"]))
+	process.NewCommand(t, promtool, "check", "rules", "--lint-fatal", rendered, chart+"/files/alerts.yaml").Must()
+	together := files.Write(t, "together.yaml", string(must(os.ReadFile("testdata/together.yaml"))))
+	process.NewCommand(t, promtool, "test", "rules", together).Must()
 	for _, group := range rulesOf(t, objects).Groups { // one at a time, because every case evaluates every rule
 		cases := must(os.ReadFile("testdata/" + group.Name + ".yaml"))
-		write(t, dir, "alerts.yaml", tree{"groups": []any{group}})
-		run(t, promtool, "test", "rules", write(t, dir, "cases.yaml", string(cases)))
+		files.WriteYAML(t, "alerts.yaml", tree{"groups": []any{group}})
+		process.NewCommand(t, promtool, "test", "rules", files.Write(t, "cases.yaml", string(cases))).Must()
 		fires, silent := covered(t, cases)
 		for _, r := range group.Rules {
 			if !fires[r.Alert] || !silent[r.Alert] {

@@ -9,9 +9,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"os"
-	"os/exec"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -26,7 +23,7 @@ import (
 	"github.com/chancery-project/chancery/agent"
 	"github.com/chancery-project/chancery/sds/socket"
 	"github.com/chancery-project/chancery/test/apiserver"
-	"github.com/chancery-project/chancery/test/bench/parts"
+	"github.com/chancery-project/chancery/test/installation"
 	"github.com/chancery-project/chancery/test/process"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/pki/pkitest"
@@ -35,11 +32,11 @@ import (
 // Site is an API server, and a directory for a server and an agent. The test writes server.yaml and token there.
 type Site struct {
 	*testing.T // the test, or its current step
+	installation.Installation
 	API        *apiserver.Server
 	Server     *process.Process
 	Extensions []agent.Extension // of the agents
 
-	Dir, Binary     string
 	Listen, Metrics string // the server's addresses
 
 	Caller    atomic.Value // the pod UID of the next connection
@@ -51,16 +48,17 @@ type Site struct {
 // New starts an API server, and builds the binary.
 func New(t *testing.T) *Site {
 	return &Site{
-		T: t, test: t, API: apiserver.Start(t, ""), Binary: pkitest.Must(parts.Binary(t.Context(), t.TempDir())),
-		Dir: t.TempDir(), Listen: process.FreeAddr(t), Metrics: process.FreeAddr(t),
+		T: t, test: t, API: apiserver.Start(t, ""), Installation: installation.New(t),
+		Listen: process.FreeAddr(t), Metrics: process.FreeAddr(t),
 	}
 }
 
 // Sibling returns another site with the same API server and binary.
 func (s *Site) Sibling() *Site {
 	return &Site{
-		T: s.test, test: s.test, API: s.API, Binary: s.Binary, Extensions: s.Extensions,
-		Dir: s.test.TempDir(), Listen: process.FreeAddr(s.test), Metrics: process.FreeAddr(s.test),
+		T: s.test, test: s.test, API: s.API, Extensions: s.Extensions,
+		Installation: installation.Installation{Dir: installation.TempDir(s.test), Binary: s.Binary},
+		Listen:       process.FreeAddr(s.test), Metrics: process.FreeAddr(s.test),
 	}
 }
 
@@ -77,12 +75,7 @@ func (s *Site) Step(name string, run func()) {
 }
 
 // Write creates a file in the site's directory.
-func (s *Site) Write(name, text string) {
-	path := filepath.Join(s.Dir, name)
-	if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o700), os.WriteFile(path, []byte(text), 0o600)); err != nil {
-		s.Fatal(err)
-	}
-}
+func (s *Site) Write(name, text string) { s.Installation.Write(s.T, name, text) }
 
 // Pod creates a pod in the namespace default.
 func (s *Site) Pod(name, account, node string) *corev1.Pod {
@@ -92,17 +85,13 @@ func (s *Site) Pod(name, account, node string) *corev1.Pod {
 // Admin runs a command that must succeed, and returns its output.
 func (s *Site) Admin(args ...string) string {
 	s.Helper()
-	out, err := exec.Command(s.Binary, append(args, "-c", s.Dir+"/server.yaml")...).CombinedOutput()
-	if err != nil {
-		s.Fatalf("%v: %v\n%s", args, err, out)
-	}
-	return string(out)
+	return s.Installation.Admin(s.T, args...).Must()
 }
 
 // Printed returns what a command prints, whatever its exit code.
 func (s *Site) Printed(command string) string {
-	out, _ := exec.Command(s.Binary, append(strings.Fields(command), "-c", s.Dir+"/server.yaml")...).CombinedOutput()
-	return string(out)
+	out, _ := s.Installation.Admin(s.T, strings.Fields(command)...).CombinedOutput()
+	return out
 }
 
 // Says waits until a command's output has all the parts.
@@ -119,8 +108,8 @@ func (s *Site) Says(command string, parts ...string) {
 
 // StartServer starts the server, and waits until it is ready.
 func (s *Site) StartServer() {
-	s.Server = process.StartChancery(s.test, s.Binary, "server", s.Dir+"/server.yaml")
-	s.Server.WaitHTTP(s, process.Timeout, "http://"+s.Metrics+"/readyz")
+	s.Server = s.Start(s.test, "server", "server.yaml")
+	s.Server.WaitReady(s.T, s.Metrics)
 }
 
 // StartAgent starts an agent on the socket s/a.sock. mode has further keys of its config, in YAML's flow style.

@@ -9,7 +9,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/chancery-project/chancery/test/process"
+	"github.com/chancery-project/chancery/test/installation"
 )
 
 // Helm turns a key without a value into null, which the server and the agent read as "off".
@@ -22,8 +22,8 @@ func TestChartLeavesNoConfigGroupEmptyUnnoticed(t *testing.T) {
 	}
 	values := filepath.Join(t.TempDir(), "values.yaml")
 	check(t, os.WriteFile(values, []byte("server: {config: {jwt: , connections: null}}\nagent: {config: {broker: }}"), 0o600))
-	notes, err := run(process.Tool(t, "kubernetes/bin/helm"), "install", "chancery", chart, "-n", "chancery",
-		"--dry-run=client", "--kubeconfig", os.DevNull, "--set", "image=chancery", "-f", values)
+	notes, err := installation.Helm(t, "install", "chancery", chart, "-n", "chancery",
+		"--dry-run=client", "--kubeconfig", os.DevNull, "--set", "image=chancery", "-f", values).Output()
 	check(t, err)
 	for key, warned := range map[string]bool{
 		"server.config.jwt": true, "agent.config.broker": true, "server.config.connections": false, // removes a default

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"os"
-	"path/filepath"
 	"regexp"
 	"strings"
 	"sync"
@@ -30,14 +29,14 @@ import (
 // that Job's permissions.
 type hooked struct {
 	*testing.T
-	*world
+	*releaseCluster
 	program string
 }
 
 func newHooked(t *testing.T, tool string) *hooked {
 	program := process.Tool(t, tool)
 	t.Setenv("HELM_MAX_HISTORY", "0")
-	return &hooked{t, newWorld(t), program}
+	return &hooked{t, newReleaseCluster(t), program}
 }
 
 // helm returns the output of the Jobs, and Helm's error.
@@ -54,8 +53,8 @@ func (h *hooked) helm(args string) (logs string, err error) {
 			}
 		}
 	})
-	_, err = run(h.program, append(strings.Fields(args), "-n", "chancery", "--kubeconfig", h.AdminKubeconfig,
-		"--qps=1000", "--burst-limit=1000")...)
+	_, err = process.NewCommand(h.T, h.program, append(strings.Fields(args), "-n", "chancery",
+		"--kubeconfig", h.AdminKubeconfig, "--qps=1000", "--burst-limit=1000")...).Output()
 	cancel()
 	wg.Wait()
 	return logs, err
@@ -87,7 +86,7 @@ func (h *hooked) guard(spec *corev1.PodSpec, out *strings.Builder) error {
 	if err != nil {
 		return err
 	}
-	kubeconfig := filepath.Join(h.dir, "job.kubeconfig")
+	kubeconfig := h.Path("job.kubeconfig")
 	if err := h.WriteKubeconfig(kubeconfig, &clientcmdapi.AuthInfo{Token: token}); err != nil {
 		return err
 	}
@@ -126,9 +125,7 @@ func (h *hooked) forgetRollback(logs string) {
 	h.Helper()
 	_, command, _ := strings.Cut(logs, "kubectl ")
 	command, _, _ = strings.Cut(command, "`")
-	_, err := run(process.Tool(h, "kubernetes/bin/kubectl"),
-		append(strings.Fields(command), "--kubeconfig", h.AdminKubeconfig)...)
-	check(h.T, err)
+	h.Kubectl(h.T, strings.Fields(command)...).Must()
 }
 
 func (h *hooked) pod(namespace, name, labels, spec string) {
@@ -178,7 +175,7 @@ func testHelmKeepsFeatures(h *hooked) {
 	h.refuses("uninstall chancery", "default/web", "--no-hooks")
 	h.succeeds("rollback chancery 2") // as the refusal says
 	token := forceValue.FindString(h.refuses(upgradeWith, "proxy injection", "mesh.enabled", meshUsers))
-	out, _ := run(h.binary, "preflight", "--kubeconfig", h.AdminKubeconfig)
+	out, _ := h.Command(h.T, "preflight", "--kubeconfig", h.AdminKubeconfig).Output()
 	if !strings.Contains(out, meshUsers) || !strings.Contains(out, token) {
 		h.Errorf("preflight does not warn with %s:\n%s", token, out)
 	}

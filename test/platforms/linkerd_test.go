@@ -3,14 +3,13 @@ package platforms
 import (
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
 )
 
 // testLinkerdWebhook follows "Wider targets beside Linkerd" in the manual.
-func testLinkerdWebhook(t *testing.T, w *world) {
+func testLinkerdWebhook(t *testing.T, k *releaseCluster) {
 	const webhook = `{apiVersion: admissionregistration.k8s.io/v1, kind: ValidatingWebhookConfiguration,
   metadata: {name: linkerd-policy-validator-webhook-config},
   webhooks: [{name: linkerd-policy-validator.linkerd.io, sideEffects: None, admissionReviewVersions: [v1],
@@ -22,10 +21,10 @@ func testLinkerdWebhook(t *testing.T, w *world) {
 	} {
 		file := filepath.Join(t.TempDir(), "webhook.yaml")
 		check(t, os.WriteFile(file, fmt.Appendf([]byte("---\n"), webhook, selector), 0o600))
-		w.apply(t, file)
-		out, _ := exec.Command(w.binary, "preflight", "--kubeconfig", w.AdminKubeconfig, "-o", "json",
+		k.applyFile(t, file)
+		out, _ := k.Command(t, "preflight", "--kubeconfig", k.AdminKubeconfig, "-o", "json",
 			"--set", "image=chancery,linkerd.enabled=true,linkerd.config.extendedTargets=true").CombinedOutput()
-		if !strings.Contains(string(out), want) {
+		if !strings.Contains(out, want) {
 			t.Errorf("with the selector %s, want %q, got:\n%s", selector, want, out)
 		}
 	}
@@ -33,7 +32,7 @@ func testLinkerdWebhook(t *testing.T, w *world) {
 
 // testLinkerdInjectorDown checks that a cluster without any pod can start. Linkerd's injector needs a certificate from
 // a server, and in HA mode its webhook refuses every pod that it does not exempt.
-func testLinkerdInjectorDown(t *testing.T, w *world) {
+func testLinkerdInjectorDown(t *testing.T, k *releaseCluster) {
 	const webhook = `---
 {apiVersion: admissionregistration.k8s.io/v1, kind: MutatingWebhookConfiguration,
   metadata: {name: linkerd-proxy-injector-webhook-config},
@@ -41,12 +40,12 @@ func testLinkerdInjectorDown(t *testing.T, w *world) {
     admissionReviewVersions: [v1], clientConfig: {service: {name: linkerd-proxy-injector, namespace: linkerd}},
     objectSelector: {matchExpressions: [{key: linkerd.io/control-plane-component, operator: DoesNotExist}]},
     rules: [{apiGroups: [""], apiVersions: [v1], operations: [CREATE], resources: [pods]}]}]}`
-	unrelated := w.upgrade(t, chart)
-	redirected := w.upgrade(t, chart, redirect)
+	unrelated := k.upgrade(t, chart)
+	redirected := k.upgrade(t, chart, redirect)
 	file := filepath.Join(t.TempDir(), "webhook.yaml")
 	check(t, os.WriteFile(file, []byte(webhook), 0o600))
-	w.apply(t, file)
-	w.await(t, "none", unrelated.pods(t)[servers], "linkerd-proxy-injector.linkerd.io")
-	w.admitsAll(t, "none", redirected)
-	w.admitsAll(t, "none", readObjects(t, "../../deploy/kubernetes/server.yaml"))
+	k.applyFile(t, file)
+	k.await(t, "none", unrelated.pods(t)[servers], "linkerd-proxy-injector.linkerd.io")
+	k.admitsAll(t, "none", redirected)
+	k.admitsAll(t, "none", readObjects(t, "../../deploy/kubernetes/server.yaml"))
 }

@@ -29,25 +29,25 @@ const (
 
 // TestPlatforms runs its steps in order. Where it can, a step first shows that the imitation stops the default values.
 func TestPlatforms(t *testing.T) {
-	w := newWorld(t)
-	released := w.upgrade(t, releasedChart(t), webhooks)
+	k := newReleaseCluster(t)
+	released := k.upgrade(t, releasedChart(t), webhooks)
 	var current objects
-	if !t.Run("AKS", func(t *testing.T) { current = testAKS(t, w) }) {
+	if !t.Run("AKS", func(t *testing.T) { current = testAKS(t, k) }) {
 		return
 	}
 	t.Run("webhook ports", func(t *testing.T) { testWebhookPorts(t, released, current) })
 	t.Run("ports of the API server and DNS", func(t *testing.T) {
 		wantEgress(t, current, "UDP/53 TCP/53 UDP/8053 TCP/8053 TCP/443 TCP/6443 TCP/8443 TCP/16443")
 	})
-	t.Run("GKE", func(t *testing.T) { testGKE(t, w, current) })
+	t.Run("GKE", func(t *testing.T) { testGKE(t, k, current) })
 	t.Run("Fargate", func(t *testing.T) { testFargate(t, current) })
-	t.Run("the hook follows the servers", func(t *testing.T) { testPrepareFollowsServers(t, w) })
-	t.Run("OpenShift", func(t *testing.T) { testOpenShift(t, w, current) })
-	t.Run("Autopilot", func(t *testing.T) { testAutopilot(t, w, current) })
-	t.Run("EKS", func(t *testing.T) { testEKS(t, w) })
-	t.Run("Linkerd's roots", func(t *testing.T) { testLinkerdRoots(t, w) })
-	t.Run("Linkerd's webhook", func(t *testing.T) { testLinkerdWebhook(t, w) })
-	t.Run("Linkerd in HA mode", func(t *testing.T) { testLinkerdInjectorDown(t, w) })
+	t.Run("the hook follows the servers", func(t *testing.T) { testPrepareFollowsServers(t, k) })
+	t.Run("OpenShift", func(t *testing.T) { testOpenShift(t, k, current) })
+	t.Run("Autopilot", func(t *testing.T) { testAutopilot(t, k, current) })
+	t.Run("EKS", func(t *testing.T) { testEKS(t, k) })
+	t.Run("Linkerd's roots", func(t *testing.T) { testLinkerdRoots(t, k) })
+	t.Run("Linkerd's webhook", func(t *testing.T) { testLinkerdWebhook(t, k) })
+	t.Run("Linkerd in HA mode", func(t *testing.T) { testLinkerdInjectorDown(t, k) })
 }
 
 // releasedChart returns the chart of the previous release.
@@ -57,8 +57,8 @@ func releasedChart(t *testing.T) string {
 
 // enforceAKS edits every webhook configuration that has not opted out, as the admissions enforcer of AKS does, and
 // returns their names.
-func enforceAKS(t *testing.T, w *world) (edited []string) {
-	api := w.Client.AdmissionregistrationV1().RESTClient()
+func enforceAKS(t *testing.T, k *releaseCluster) (edited []string) {
+	api := k.Client.AdmissionregistrationV1().RESTClient()
 	for _, resource := range []string{"mutatingwebhookconfigurations", "validatingwebhookconfigurations"} {
 		data, err := api.Get().Resource(resource).SetHeader("Accept", "application/json").DoRaw(t.Context())
 		check(t, err)
@@ -82,24 +82,24 @@ func enforceAKS(t *testing.T, w *world) (edited []string) {
 	return edited
 }
 
-func testAKS(t *testing.T, w *world) objects {
-	w.upgrade(t, releasedChart(t), webhooks, redirect)
+func testAKS(t *testing.T, k *releaseCluster) objects {
+	k.upgrade(t, releasedChart(t), webhooks, redirect)
 	// As a control, one webhook loses its exemption. The upgrade must then cope with the enforcer's edit.
 	const exposed = "linkerd-via-chancery"
-	_, err := w.Client.AdmissionregistrationV1().MutatingWebhookConfigurations().Patch(t.Context(), exposed,
+	_, err := k.Client.AdmissionregistrationV1().MutatingWebhookConfigurations().Patch(t.Context(), exposed,
 		types.MergePatchType, []byte(`{"metadata": {"annotations": {"admissions.enforcer/disabled": null}}}`),
 		metav1.PatchOptions{})
 	check(t, err)
-	if edited := enforceAKS(t, w); !slices.Equal(edited, []string{exposed}) {
+	if edited := enforceAKS(t, k); !slices.Equal(edited, []string{exposed}) {
 		t.Errorf("of the previous release, the enforcer edited %q", edited)
 	}
 	for _, values := range [][]string{{webhooks, redirect}, {redirect, "--set=agent.enabled=false"}} {
-		w.upgrade(t, chart, values...)
-		if edited := enforceAKS(t, w); len(edited) > 0 {
+		k.upgrade(t, chart, values...)
+		if edited := enforceAKS(t, k); len(edited) > 0 {
 			t.Errorf("with %q, the enforcer edited %q", values, edited)
 		}
 	}
-	return w.upgrade(t, chart, webhooks)
+	return k.upgrade(t, chart, webhooks)
 }
 
 // testWebhookPorts follows the current Services and NetworkPolicy to the pods of both sides of a rolling update.
@@ -122,8 +122,8 @@ func testWebhookPorts(t *testing.T, released, current objects) {
 	}
 }
 
-func testGKE(t *testing.T, w *world, all objects) {
-	w.admitsAll(t, "gke", all)
+func testGKE(t *testing.T, k *releaseCluster, all objects) {
+	k.admitsAll(t, "gke", all)
 	for key, pod := range all.pods(t) {
 		want := map[string]string{servers: "system-cluster-critical", agents: "system-node-critical"}[key]
 		if pod.Spec.PriorityClassName != want { // a hook runs before the quota exists
@@ -132,7 +132,7 @@ func testGKE(t *testing.T, w *world, all objects) {
 	}
 	pod := all.pods(t)[servers]
 	pod.Namespace = "restricted"
-	w.await(t, "gke", pod, "insufficient quota to match these scopes")
+	k.await(t, "gke", pod, "insufficient quota to match these scopes")
 }
 
 func testFargate(t *testing.T, all objects) {
@@ -163,12 +163,12 @@ func testFargate(t *testing.T, all objects) {
 	}
 }
 
-func testOpenShift(t *testing.T, w *world, defaults objects) {
+func testOpenShift(t *testing.T, k *releaseCluster, defaults objects) {
 	for _, pod := range defaults.pods(t) {
-		w.await(t, "openshift", pod, "no SCC admits the pod")
+		k.await(t, "openshift", pod, "no SCC admits the pod")
 	}
-	all := w.upgrade(t, chart, webhooks, "-f", chart+"/values-openshift.yaml")
-	w.admitsAll(t, "openshift", all)
+	all := k.upgrade(t, chart, webhooks, "-f", chart+"/values-openshift.yaml")
+	k.admitsAll(t, "openshift", all)
 	driver := get[storagev1.CSIDriver](t, all, "CSIDriver/csi.chancery.dev")
 	if got := driver.Labels["security.openshift.io/csi-ephemeral-volume-profile"]; got != "restricted" {
 		t.Errorf("the volume profile is %q", got)
@@ -188,13 +188,13 @@ func testOpenShift(t *testing.T, w *world, defaults objects) {
 	}
 }
 
-func testAutopilot(t *testing.T, w *world, defaults objects) {
-	w.await(t, "autopilot", defaults.pods(t)[agents], "Autopilot forbids host access")
-	all := w.upgrade(t, chart, "-f", chart+"/values-autopilot.yaml")
-	w.admitsAll(t, "autopilot", all)
+func testAutopilot(t *testing.T, k *releaseCluster, defaults objects) {
+	k.await(t, "autopilot", defaults.pods(t)[agents], "Autopilot forbids host access")
+	all := k.upgrade(t, chart, "-f", chart+"/values-autopilot.yaml")
+	k.admitsAll(t, "autopilot", all)
 	example := readObjects(t, sidecarExample).pods(t)["Pod/whoami"]
 	example.Namespace = "restricted"
-	w.await(t, "autopilot", example, "")
+	k.await(t, "autopilot", example, "")
 
 	c := configOf(t, all, "chancery", "server.yaml")
 	published := c["publishing"].(map[string]any)["configMaps"].(map[string]any)
@@ -213,55 +213,55 @@ func testAutopilot(t *testing.T, w *world, defaults objects) {
 		t.Error("roots are not published to the release's namespace, where kubectl chancery reads them")
 	}
 	if process.Full() { // testEKS runs the same sidecar
-		s := w.startServer(t, w.Server, c)
+		s := k.startServer(t, k.Server, c)
 		s.awaitSVID(t, s.startSidecar(t, "autopilot"))
 	}
 }
 
-func testEKS(t *testing.T, w *world) {
-	all := w.upgrade(t, chart)
+func testEKS(t *testing.T, k *releaseCluster) {
+	all := k.upgrade(t, chart)
 	t.Run("without TokenReview", func(t *testing.T) {
 		if !process.Full() {
 			t.Skip("needs CHANCERY_FULL=1")
 		}
 		c := configOf(t, all, "chancery", "server.yaml")
 		c.cluster()["tokenReview"] = "never"
-		w.startServer(t, w.withOtherKeys(t), c).startSidecar(t, "never").WaitLog(t, timeout, "TOKEN_KEY_UNKNOWN")
+		k.startServer(t, k.withOtherKeys(t), c).startSidecar(t, "never").WaitLog(t, timeout, "TOKEN_KEY_UNKNOWN")
 	})
-	s := w.startServer(t, w.withOtherKeys(t), configOf(t, all, "chancery", "server.yaml"))
+	s := k.startServer(t, k.withOtherKeys(t), configOf(t, all, "chancery", "server.yaml"))
 	s.awaitSVID(t, s.startSidecar(t, "eks"))
 }
 
-func testLinkerdRoots(t *testing.T, w *world) {
+func testLinkerdRoots(t *testing.T, k *releaseCluster) {
 	const name = "linkerd-identity-trust-roots"
 	mayWrite := func(namespace string) {
 		for _, verb := range []string{"create", "patch"} {
-			w.awaitAccess(t, authorizationv1.ResourceAttributes{
+			k.awaitAccess(t, authorizationv1.ResourceAttributes{
 				Verb: verb, Resource: "configmaps", Namespace: namespace, Name: name,
 			})
 		}
 	}
-	w.apply(t, "../../deploy/kubernetes/linkerd-publishing")
+	k.applyFile(t, "../../deploy/kubernetes/linkerd-publishing")
 	mayWrite("linkerd")
 
 	// The manifests' Role does not cover this namespace.
-	all := w.upgrade(t, chart, "--set=linkerd.enabled=true,linkerd.proxies=false",
+	all := k.upgrade(t, chart, "--set=linkerd.enabled=true,linkerd.proxies=false",
 		"--set=linkerd.config.controlNamespace=restricted,server.config.publishing.linkerd=true")
 	mayWrite("restricted")
 	if process.Full() {
 		c := configOf(t, all, "chancery", "server.yaml")
 		delete(c["policy"].(map[string]any), "webhook")
-		w.startServer(t, w.Server, c).awaitRoots(t, "restricted", name, "ca-bundle.crt")
+		k.startServer(t, k.Server, c).awaitRoots(t, "restricted", name, "ca-bundle.crt")
 	}
 }
 
-func (w *world) awaitAccess(t *testing.T, to authorizationv1.ResourceAttributes) {
+func (k *releaseCluster) awaitAccess(t *testing.T, to authorizationv1.ResourceAttributes) {
 	t.Helper()
 	review := &authorizationv1.SubjectAccessReview{Spec: authorizationv1.SubjectAccessReviewSpec{
 		User: "system:serviceaccount:chancery:chancery", ResourceAttributes: &to,
 	}}
 	process.Eventually(t, timeout, "servers may "+to.Verb+" "+to.Name, func() error {
-		r, err := w.Client.AuthorizationV1().SubjectAccessReviews().Create(t.Context(), review, metav1.CreateOptions{})
+		r, err := k.Client.AuthorizationV1().SubjectAccessReviews().Create(t.Context(), review, metav1.CreateOptions{})
 		if err == nil && !r.Status.Allowed {
 			err = errors.New("they may not")
 		}

@@ -3,7 +3,6 @@ package platforms
 import (
 	"fmt"
 	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 
@@ -30,12 +29,12 @@ var keptSecrets = map[string]bool{
 
 // releaseSecrets tests what the admission policy does to Secrets.
 type releaseSecrets struct {
-	*world
+	*releaseCluster
 	t *testing.T
 }
 
-func createSecrets(t *testing.T, w *world) releaseSecrets {
-	s := releaseSecrets{w, t}
+func createSecrets(t *testing.T, k *releaseCluster) releaseSecrets {
+	s := releaseSecrets{k, t}
 	s.createNamespace("key-store", map[string]string{"chancery.dev/keep": "true"})
 	s.create("chancery", "chancery-sealing-key")
 	return s
@@ -91,17 +90,16 @@ func (s releaseSecrets) checkProtection() {
 			}
 		}
 	}
-	_, err := run(process.Tool(t, "kubernetes/bin/kubectl"), "-n", "key-store", "delete", "secret", "chancery-key-0a",
-		"--as=system:serviceaccount:chancery:chancery", "--as-group=system:masters",
-		"--kubeconfig", s.AdminKubeconfig, "--cache-dir", s.dir)
-	check(t, err) // a server deletes a retired key
+	// A server deletes a retired key.
+	s.Kubectl(t, "-n", "key-store", "delete", "secret", "chancery-key-0a",
+		"--as=system:serviceaccount:chancery:chancery", "--as-group=system:masters").Must()
 }
 
 // followRecipes runs the manual's commands that replace or delete protected Secrets.
 func (s releaseSecrets) followRecipes() {
 	t := s.t
 	const guide = "operate/recovery.md"
-	check(t, os.WriteFile(filepath.Join(s.dir, "state.key"), []byte("right"), 0o600))
+	check(t, os.WriteFile(s.Path("state.key"), []byte("right"), 0o600))
 	s.paste(t, guide, "Replace a wrong sealing key")
 	key, err := s.Client.CoreV1().Secrets("chancery").Get(t.Context(), "chancery-sealing-key", metav1.GetOptions{})
 	if check(t, err); string(key.Data["state.key"]) != "right" {

@@ -10,6 +10,7 @@ import (
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/chancery-project/chancery/test/installation"
 	"github.com/chancery-project/chancery/test/internal/manual"
 	"github.com/chancery-project/chancery/test/process"
 )
@@ -19,8 +20,8 @@ const policy = "ValidatingAdmissionPolicy/chancery-keep"
 func TestARenderedChartFollowsProtectNamespaces(t *testing.T) {
 	t.Parallel()
 	for value, want := range map[string]bool{"true": true, "null": true, "false": false} {
-		out, err := run(process.Tool(t, "kubernetes/bin/helm"), "template", "chancery", chart, "-n", "chancery",
-			"--set=image=chancery,protectNamespaces="+value)
+		out, err := installation.Helm(t, "template", "chancery", chart, "-n", "chancery",
+			"--set=image=chancery,protectNamespaces="+value).Output()
 		check(t, err)
 		if got := split(t, out)[policy] != ""; got != want {
 			t.Errorf("protectNamespaces=%s: the policy is rendered: %v", value, got)
@@ -32,16 +33,16 @@ func TestARenderedChartFollowsProtectNamespaces(t *testing.T) {
 func TestNamespacesAreProtected(t *testing.T) {
 	process.SkipShort(t)
 	t.Parallel()
-	w := newWorld(t)
+	k := newReleaseCluster(t)
 	program := process.Tool(t, "kubernetes/bin/helm")
 	helm := func(args string) {
 		t.Helper()
-		_, err := run(program, append(strings.Fields(args), "--kubeconfig", w.AdminKubeconfig, "--qps=1000",
-			"--burst-limit=1000")...)
+		_, err := process.NewCommand(t, program, append(strings.Fields(args), "--kubeconfig", k.AdminKubeconfig,
+			"--qps=1000", "--burst-limit=1000")...).Output()
 		check(t, err)
 	}
 	tryDelete := func(namespace string) error {
-		return w.Client.CoreV1().Namespaces().Delete(t.Context(), namespace,
+		return k.Client.CoreV1().Namespaces().Delete(t.Context(), namespace,
 			metav1.DeleteOptions{DryRun: []string{metav1.DryRunAll}})
 	}
 	protected := func(when string, namespaces ...string) {
@@ -56,26 +57,26 @@ func TestNamespacesAreProtected(t *testing.T) {
 		}
 		check(t, tryDelete("kube-node-lease"))
 	}
-	secrets := createSecrets(t, w)
+	secrets := createSecrets(t, k)
 
 	const uninstall = "uninstall chancery -n chancery --no-hooks"
 	if process.Full() {
-		w.upgrade(t, releasedChart(t))
-		if w.upgrade(t, chart, "--dry-run=server", "--set=protectNamespaces=false")[policy] != "" {
+		k.upgrade(t, releasedChart(t))
+		if k.upgrade(t, chart, "--dry-run=server", "--set=protectNamespaces=false")[policy] != "" {
 			t.Error("protectNamespaces=false has no effect")
 		}
-		if w.upgrade(t, chart, "--dry-run=server", "--set=protectNamespaces=null")[policy] == "" {
+		if k.upgrade(t, chart, "--dry-run=server", "--set=protectNamespaces=null")[policy] == "" {
 			t.Error("a key without a value turns the protection off")
 		}
-		w.upgrade(t, chart, "--reset-then-reuse-values")
+		k.upgrade(t, chart, "--reset-then-reuse-values")
 		protected("after an upgrade", "chancery")
 		secrets.awaitProtected("chancery", "chancery-sealing-key")
 		helm("rollback chancery 1 -n chancery --no-hooks")
 		protected("after a rollback", "chancery")
-		w.upgrade(t, chart, "--reset-then-reuse-values")
+		k.upgrade(t, chart, "--reset-then-reuse-values")
 		helm(uninstall)
 	}
-	w.upgrade(t, chart)
+	k.upgrade(t, chart)
 	helm(uninstall)
 	protected("after an uninstall", "chancery")
 	secrets.checkProtection()
@@ -99,9 +100,9 @@ func TestNamespacesAreProtected(t *testing.T) {
 		helm("uninstall second -n other --no-hooks")
 	}
 
-	w.paste(t, "install/helm.md", "Delete the CA")
+	k.paste(t, "install/helm.md", "Delete the CA")
 	for _, name := range []string{"chancery", "chancery-state", "chancery-backups", "chancery-agents"} {
-		namespace, err := w.Client.CoreV1().Namespaces().Get(t.Context(), name, metav1.GetOptions{})
+		namespace, err := k.Client.CoreV1().Namespaces().Get(t.Context(), name, metav1.GetOptions{})
 		check(t, err)
 		if namespace.DeletionTimestamp == nil {
 			t.Errorf("the recipe has not deleted namespace %s", name)
@@ -110,13 +111,13 @@ func TestNamespacesAreProtected(t *testing.T) {
 }
 
 // paste runs the first block of a section of the manual.
-func (w *world) paste(t *testing.T, page, heading string) {
+func (k *releaseCluster) paste(t *testing.T, page, heading string) {
 	t.Helper()
 	// No controller would finish the deletion of a namespace.
 	const kubectl = `kubectl() { [ "$1" != delete ] || set -- "$@" --wait=false; "$KUBECTL" "$@"; }` + "\n"
 	recipe := exec.CommandContext(t.Context(), "sh", "-c", kubectl+manual.Commands(t, page, heading)[0])
-	recipe.Env = []string{"KUBECTL=" + process.Tool(t, "kubernetes/bin/kubectl"), "KUBECONFIG=" + w.AdminKubeconfig,
-		"HOME=" + w.dir, "PATH=" + os.Getenv("PATH")}
+	recipe.Env = []string{"KUBECTL=" + process.Tool(t, "kubernetes/bin/kubectl"), "KUBECONFIG=" + k.AdminKubeconfig,
+		"HOME=" + k.Dir, "PATH=" + os.Getenv("PATH")}
 	if out, err := recipe.CombinedOutput(); err != nil {
 		t.Fatalf("%s: %v: %s", heading, err, out)
 	}

@@ -16,8 +16,8 @@ func TestEveryMeshEnforcesRegistryOnlyUnlessItOptsOut(t *testing.T) {
 	const off = "--set=mesh.config.enforceRegistryOnly=false"
 	expect(t, "without a cluster", render(t, mesh), true)
 	expect(t, "without a cluster, after opting out", render(t, mesh, off), false)
-	w := newWorld(t)
-	expect(t, "after an installation", w.upgrade(t, chart, mesh), true)
-	w.upgrade(t, releasedChart(t), mesh, off)
-	expect(t, "after an upgrade with the release's opt-out", w.upgrade(t, chart, "--reuse-values"), false)
+	k := newReleaseCluster(t)
+	expect(t, "after an installation", k.upgrade(t, chart, mesh), true)
+	k.upgrade(t, releasedChart(t), mesh, off)
+	expect(t, "after an upgrade with the release's opt-out", k.upgrade(t, chart, "--reuse-values"), false)
 }

@@ -117,7 +117,7 @@ func TestThePageListsEveryPermission(t *testing.T) {
 	granted := permissions{}
 	granted.addRoles(t, render(t, everyFeature))
 	// The hooks of a first Helm install appear only if Helm can reach a cluster.
-	granted.addRoles(t, newWorld(t).upgrade(t, chart, everyFeature, "--dry-run=server"))
+	granted.addRoles(t, newReleaseCluster(t).upgrade(t, chart, everyFeature, "--dry-run=server"))
 	// The page says in a sentence that this install gives the Job its Role's permissions in all namespaces.
 	maps.DeleteFunc(granted, func(text string, _ bool) bool {
 		asRole, isJob := strings.CutPrefix(text, "ClusterRole chancery-prepare ")

@@ -129,11 +129,11 @@ func TestSealingKeyReachesOnlyServersNodes(t *testing.T) {
 }
 
 // testPrepareFollowsServers plays the scheduler and the nodes, and checks where Helm sends the hook in each state.
-func testPrepareFollowsServers(t *testing.T, w *world) {
-	core := w.Client.CoreV1()
+func testPrepareFollowsServers(t *testing.T, k *releaseCluster) {
+	core := k.Client.CoreV1()
 	ctx := t.Context()
 	hook := func() (prepare, server *corev1.Pod) {
-		pods := w.upgrade(t, chart, "--dry-run=server", "--set=server.nodeSelector.pool=new").pods(t)
+		pods := k.upgrade(t, chart, "--dry-run=server", "--set=server.nodeSelector.pool=new").pods(t)
 		return pods["Job/chancery-prepare"], pods[servers]
 	}
 	_, server := hook()
@@ -172,5 +172,5 @@ func testPrepareFollowsServers(t *testing.T, w *world) {
 		len(prepare.Spec.NodeSelector) > 0 {
 		t.Errorf("with a server on a node that the new values exclude:\n%s", marshal(t, prepare.Spec))
 	}
-	w.await(t, "none", prepare, "")
+	k.await(t, "none", prepare, "")
 }

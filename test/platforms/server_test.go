@@ -21,7 +21,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/chancery-project/chancery/test/apiserver"
-	"github.com/chancery-project/chancery/test/bench/parts"
+	"github.com/chancery-project/chancery/test/installation"
 	"github.com/chancery-project/chancery/test/process"
 	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
@@ -29,14 +29,14 @@ import (
 const sidecarExample = "../../deploy/examples/sidecar.yaml"
 
 // withOtherKeys returns a proxy of the API server whose key set lacks the key that signs tokens, as on EKS.
-func (w *world) withOtherKeys(t *testing.T) *apiserver.Server {
+func (k *releaseCluster) withOtherKeys(t *testing.T) *apiserver.Server {
 	key := pkitest.NewKey()
 	point, err := key.PublicKey.Bytes()
 	check(t, err)
-	target, err := url.Parse(w.URL)
+	target, err := url.Parse(k.URL)
 	check(t, err)
 	proxy := httputil.NewSingleHostReverseProxy(target)
-	proxy.Transport, err = rest.TransportFor(&rest.Config{TLSClientConfig: rest.TLSClientConfig{CAFile: w.CAFile}})
+	proxy.Transport, err = rest.TransportFor(&rest.Config{TLSClientConfig: rest.TLSClientConfig{CAFile: k.CAFile}})
 	check(t, err)
 	mux := http.NewServeMux()
 	mux.Handle("/", proxy)
@@ -55,8 +55,8 @@ func (w *world) withOtherKeys(t *testing.T) *apiserver.Server {
 
 // chartServer runs with a release's config and permissions.
 type chartServer struct {
-	*world
-	dir, listen string
+	installation.Cluster
+	listen string
 }
 
 type config map[string]any
@@ -68,22 +68,13 @@ func configOf(t *testing.T, all objects, name, file string) (c config) {
 
 func (c config) cluster() map[string]any { return c["clusters"].([]any)[0].(map[string]any) }
 
-func (c config) write(t *testing.T, path string) string {
-	data, err := yaml.Marshal(c)
-	check(t, err)
-	check(t, os.WriteFile(path, data, 0o600))
-	return path
-}
-
 // startServer replaces only what a local process cannot have: the pod's addresses, files and credentials.
-func (w *world) startServer(t *testing.T, api *apiserver.Server, c config) *chartServer {
-	dir, err := os.MkdirTemp("", "platform") // short enough for sockets
+func (k *releaseCluster) startServer(t *testing.T, api *apiserver.Server, c config) *chartServer {
+	s := &chartServer{Cluster: k.Cluster, listen: process.FreeAddr(t)}
+	s.Dir = installation.TempDir(t)
+	token, err := k.RequestToken(t.Context(), "chancery", "chancery", authenticationv1.TokenRequestSpec{})
 	check(t, err)
-	t.Cleanup(func() { os.RemoveAll(dir) })
-	s := &chartServer{world: w, dir: dir, listen: process.FreeAddr(t)}
-	token, err := w.RequestToken(t.Context(), "chancery", "chancery", authenticationv1.TokenRequestSpec{})
-	check(t, err)
-	check(t, api.WriteKubeconfig(filepath.Join(dir, "kubeconfig"), &clientcmdapi.AuthInfo{Token: token}))
+	check(t, api.WriteKubeconfig(s.Path("kubeconfig"), &clientcmdapi.AuthInfo{Token: token}))
 	metrics := process.FreeAddr(t)
 	c["listen"] = s.listen
 	c["metrics"] = metrics
@@ -93,55 +84,48 @@ func (w *world) startServer(t *testing.T, api *apiserver.Server, c config) *char
 	c["issuanceLog"] = "log"
 	c.cluster()["inCluster"] = false
 	c.cluster()["kubeconfig"] = "kubeconfig"
-	c.cluster()["issuer"] = w.Issuer
-	path := c.write(t, filepath.Join(dir, "server.yaml"))
-	check(t, parts.MakeAuthority(t.Context(), w.binary, path))
-	process.StartChancery(t, w.binary, "server", path).WaitHTTP(t, timeout, "http://"+metrics+"/readyz")
+	c.cluster()["issuer"] = k.Issuer
+	s.WriteYAML(t, "server.yaml", c)
+	s.InitAuthority(t)
+	s.Start(t, "server", "server.yaml").WaitReady(t, metrics)
 	return s
 }
 
 // awaitRoots waits until a ConfigMap has this server's roots, and returns their file.
 func (s *chartServer) awaitRoots(t *testing.T, namespace, name, key string) string {
 	t.Helper()
-	path := filepath.Join(s.dir, "roots.pem")
-	roots, err := os.ReadFile(path)
-	check(t, err)
+	roots := s.Read(t, "roots.pem")
 	process.Eventually(t, timeout, "the roots are in "+namespace+"/"+name, func() error {
 		m, err := s.Client.CoreV1().ConfigMaps(namespace).Get(t.Context(), name, metav1.GetOptions{})
-		if err == nil && m.Data[key] != string(roots) {
+		if err == nil && m.Data[key] != roots {
 			err = fmt.Errorf("it has %q", m.Data)
 		}
 		return err
 	})
-	return path
+	return s.Path("roots.pem")
 }
 
 // startSidecar starts the agent of the example for a new pod.
 func (s *chartServer) startSidecar(t *testing.T, name string) *process.Process {
-	pod, err := s.CreatePod(t.Context(), apiserver.NewPod(name, "default", "node"))
-	check(t, err)
-	token, err := s.PodToken(t.Context(), pod)
-	check(t, err)
-	dir := filepath.Join(s.dir, "agent")
-	check(t, os.Mkdir(dir, 0o700))
-	check(t, os.WriteFile(filepath.Join(dir, "token"), []byte(token), 0o600))
+	s.WritePodToken(t, "agent/token", apiserver.NewPod(name, "default", "node"))
 	c := configOf(t, readObjects(t, sidecarExample), "whoami-agent", "agent.yaml")
 	c["servers"] = []string{s.listen}
 	c["metrics"] = "127.0.0.1:0"
 	c["tokenFile"] = "token"
 	c["socket"] = "agent.sock"
 	c["serverRoots"] = s.awaitRoots(t, "default", "chancery-roots", "roots.pem")
-	return process.StartChancery(t, s.binary, "agent", c.write(t, filepath.Join(dir, "agent.yaml")))
+	s.WriteYAML(t, "agent/agent.yaml", c)
+	return s.Start(t, "agent", "agent/agent.yaml")
 }
 
 func (s *chartServer) awaitSVID(t *testing.T, agent *process.Process) {
 	t.Helper()
 	agent.WaitFor(t, timeout, "serves an SVID", func() error {
-		socket := filepath.Join(s.dir, "agent/agent.sock")
+		socket := s.Path("agent/agent.sock")
 		if _, err := os.Stat(socket); err != nil {
 			return err
 		}
-		out, err := run(s.binary, "svid", "fetch", "--socket", socket)
+		out, err := s.Command(t, "svid", "fetch", "--socket", socket).Output()
 		if err == nil && !strings.Contains(out, "spiffe://cluster.local/ns/default/sa/default") {
 			err = fmt.Errorf("got %s", out)
 		}

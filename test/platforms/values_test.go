@@ -17,13 +17,11 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
-	"github.com/chancery-project/chancery/test/process"
+	"github.com/chancery-project/chancery/test/installation"
 )
 
 func tryRender(t *testing.T, args ...string) (string, error) {
-	return run(process.Tool(t, "kubernetes/bin/helm"), append([]string{
-		"template", "chancery", chart, "-n", "chancery", "--kube-version", "1.34.0", "--set", "image=chancery",
-	}, args...)...)
+	return installation.HelmTemplate(t, "chancery", args...).Output()
 }
 
 func render(t *testing.T, args ...string) objects {

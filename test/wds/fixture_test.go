@@ -39,8 +39,8 @@ func with(all ...labels) labels {
 	return out
 }
 
-// world has the clusters c1 and c2 on network n1, and c3 on n2. All objects are in namespace ns.
-type world struct {
+// multicluster has the clusters c1 and c2 on network n1, and c3 on n2. All objects are in namespace ns.
+type multicluster struct {
 	*testing.T
 	config wds.Config
 	server *wds.Server
@@ -48,67 +48,67 @@ type world struct {
 	ips    map[string]string
 }
 
-// run runs a subtest in a world whose registry is synced and has the pod "client" in c1.
-func run(t *testing.T, name string, test func(*world)) {
+// run runs a subtest with clusters whose registry is synced and has the pod "client" in c1.
+func run(t *testing.T, name string, test func(*multicluster)) {
 	t.Run(name, func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
-			w := newWorld(t)
-			w.sync()
-			test(w)
+			m := newMulticluster(t)
+			m.sync()
+			test(m)
 		})
 	})
 }
 
-func newWorld(t *testing.T) *world {
+func newMulticluster(t *testing.T) *multicluster {
 	scopes, _, _ := wds.NewScopes(nil)
-	return &world{T: t, ips: map[string]string{}, config: wds.Config{
+	return &multicluster{T: t, ips: map[string]string{}, config: wds.Config{
 		Registry: registry.New([]string{"c1", "c2", "c3"}, wds.Gateways), ClusterDomain: "cluster.local",
 		Networks: labels{"c1": "n1", "c2": "n1", "c3": "n2"}, TrustDomain: func() string { return "td" },
 		Logger: slog.New(slog.DiscardHandler), Scopes: scopes, GatewayNamespaces: []string{"ns"},
 	}}
 }
 
-func (w *world) sync() {
-	for _, cluster := range w.config.Registry.Clusters() {
-		for _, kind := range w.config.Registry.Kinds() {
-			w.config.Registry.Replace(cluster, kind, nil)
+func (m *multicluster) sync() {
+	for _, cluster := range m.config.Registry.Clusters() {
+		for _, kind := range m.config.Registry.Kinds() {
+			m.config.Registry.Replace(cluster, kind, nil)
 		}
-		w.put(cluster, registry.Namespaces, "ns", nil, nil, nil)
+		m.put(cluster, registry.Namespaces, "ns", nil, nil, nil)
 		for _, node := range []string{"near", "near2", "far"} {
-			w.put(cluster, registry.Nodes, node, labels{"topology.kubernetes.io/region": node[:3]}, nil, nil)
+			m.put(cluster, registry.Nodes, node, labels{"topology.kubernetes.io/region": node[:3]}, nil, nil)
 		}
 	}
-	w.pod("c1", "client", pod{})
+	m.pod("c1", "client", pod{})
 }
 
-func (w *world) check(err error) {
-	if w.Helper(); err != nil {
-		w.Fatal(err)
+func (m *multicluster) check(err error) {
+	if m.Helper(); err != nil {
+		m.Fatal(err)
 	}
 }
 
-func (w *world) put(cluster string, kind *registry.Kind, name string, l, annotations labels, body object) {
+func (m *multicluster) put(cluster string, kind *registry.Kind, name string, l, annotations labels, body object) {
 	o := object{"metadata": object{"name": name, "labels": l, "annotations": annotations}}
 	maps.Copy(o, body)
 	data, err := json.Marshal(o)
-	w.check(err)
-	w.config.Registry.Put(registry.Decode(cluster, kind, data, "ns"))
+	m.check(err)
+	m.config.Registry.Put(registry.Decode(cluster, kind, data, "ns"))
 }
 
-func (w *world) drop(cluster string, kind *registry.Kind, name string) {
+func (m *multicluster) drop(cluster string, kind *registry.Kind, name string) {
 	key := registry.Key{Cluster: cluster, Kind: kind, Name: registry.Name{Namespace: "ns", Name: name}}
 	if kind.ClusterScoped {
 		key.Namespace = ""
 	}
-	w.config.Registry.Drop(key)
+	m.config.Registry.Drop(key)
 }
 
 // ip returns the address of a pod, or of the Service CLUSTER/NAME.
-func (w *world) ip(name string) string {
-	if w.ips[name] == "" {
-		w.ips[name] = fmt.Sprintf("10.0.0.%d", len(w.ips)+1)
+func (m *multicluster) ip(name string) string {
+	if m.ips[name] == "" {
+		m.ips[name] = fmt.Sprintf("10.0.0.%d", len(m.ips)+1)
 	}
-	return w.ips[name]
+	return m.ips[name]
 }
 
 type pod struct {
@@ -117,11 +117,11 @@ type pod struct {
 	labels labels
 }
 
-func (w *world) pod(cluster, name string, p pod) {
+func (m *multicluster) pod(cluster, name string, p pod) {
 	ready := map[bool]string{false: "True", true: "False"}[p.down]
-	w.put(cluster, registry.Pods, name, p.labels, labels{"ambient.istio.io/redirection": "enabled"}, object{
+	m.put(cluster, registry.Pods, name, p.labels, labels{"ambient.istio.io/redirection": "enabled"}, object{
 		"spec":   object{"serviceAccountName": name, "nodeName": cmp.Or(p.node, "near")},
-		"status": object{"podIP": w.ip(name), "conditions": []object{{"type": "Ready", "status": ready}}},
+		"status": object{"podIP": m.ip(name), "conditions": []object{{"type": "Ready", "status": ready}}},
 	})
 }
 
@@ -132,25 +132,25 @@ type service struct {
 }
 
 // service adds a Service with the ports 80 and 15008.
-func (w *world) service(cluster, name string, s service) {
+func (m *multicluster) service(cluster, name string, s service) {
 	ports := []object{{"name": "a", "port": 80}, {"name": "b", "port": 15008}}
-	spec := object{"clusterIP": w.ip(cluster + "/" + name), "ports": ports}
+	spec := object{"clusterIP": m.ip(cluster + "/" + name), "ports": ports}
 	maps.Copy(spec, s.spec)
-	w.put(cluster, registry.Services, name, s.labels, s.annotations, object{"spec": spec})
+	m.put(cluster, registry.Services, name, s.labels, s.annotations, object{"spec": spec})
 	var endpoints []object
 	for _, p := range s.pods {
-		if w.ips[p] == "" {
-			w.pod(cluster, p, pod{})
+		if m.ips[p] == "" {
+			m.pod(cluster, p, pod{})
 		}
 		endpoints = append(endpoints,
-			object{"addresses": []string{w.ip(p)}, "targetRef": object{"kind": "Pod", "name": p}})
+			object{"addresses": []string{m.ip(p)}, "targetRef": object{"kind": "Pod", "name": p}})
 	}
-	w.put(cluster, registry.Slices, name, labels{"kubernetes.io/service-name": name}, nil,
+	m.put(cluster, registry.Slices, name, labels{"kubernetes.io/service-name": name}, nil,
 		object{"ports": ports, "endpoints": endpoints})
 }
 
-func (w *world) gateway(cluster, name, class, addressType, address string) {
-	w.put(cluster, wds.Gateways, name, labels{"istio.io/waypoint-for": "all"}, nil, object{
+func (m *multicluster) gateway(cluster, name, class, addressType, address string) {
+	m.put(cluster, wds.Gateways, name, labels{"istio.io/waypoint-for": "all"}, nil, object{
 		"spec":   object{"gatewayClassName": class, "listeners": []object{{"protocol": "HBONE", "port": 15008}}},
 		"status": object{"addresses": []object{{"type": addressType, "value": address}}},
 	})
@@ -163,47 +163,47 @@ var (
 )
 
 // waypoint adds a waypoint to every cluster. A pod's first letter selects its cluster.
-func (w *world) waypoint(name string, l labels, spec object, pods ...string) {
+func (m *multicluster) waypoint(name string, l labels, spec object, pods ...string) {
 	for _, cluster := range clusterOf {
 		own := slices.DeleteFunc(slices.Clone(pods), func(p string) bool { return clusterOf[p[0]] != cluster })
-		w.service(cluster, name, service{labels: l, spec: spec, pods: own})
-		w.gateway(cluster, name, "istio-waypoint", "Hostname", name+".ns.svc.cluster.local")
+		m.service(cluster, name, service{labels: l, spec: spec, pods: own})
+		m.gateway(cluster, name, "istio-waypoint", "Hostname", name+".ns.svc.cluster.local")
 	}
 }
 
 // standard adds c3's gateway, the GLOBAL waypoint wp, and the Service svc behind it.
-func (w *world) standard(scope labels, waypointPods ...string) {
-	w.gateway("c3", "g", "istio-east-west", "IPAddress", "192.0.2.1")
-	w.waypoint("wp", global, preferClose, waypointPods...)
-	w.service("c1", "svc", service{labels: with(scope, useWaypoint), pods: []string{"p1"}})
+func (m *multicluster) standard(scope labels, waypointPods ...string) {
+	m.gateway("c3", "g", "istio-east-west", "IPAddress", "192.0.2.1")
+	m.waypoint("wp", global, preferClose, waypointPods...)
+	m.service("c1", "svc", service{labels: with(scope, useWaypoint), pods: []string{"p1"}})
 }
 
 // state returns what the ztunnel in c1 has received by now.
-func (w *world) state() *route.State {
-	if w.client == nil {
-		w.client = w.connect("c1", nil)
+func (m *multicluster) state() *route.State {
+	if m.client == nil {
+		m.client = m.connect("c1", nil)
 	}
 	synctest.Wait()
-	return w.client.state()
+	return m.client.state()
 }
 
-func (w *world) svc(s *route.State) *istioworkload.Service {
+func (m *multicluster) svc(s *route.State) *istioworkload.Service {
 	return s.Services["ns/svc.ns.svc.cluster.local"]
 }
 
-func (w *world) route(s *route.State, from, to string) route.Result {
-	return s.Route(s.Workloads["c1//Pod/ns/"+from], netip.MustParseAddrPort(w.ip(to)+":80"))
+func (m *multicluster) route(s *route.State, from, to string) route.Result {
+	return s.Route(s.Workloads["c1//Pod/ns/"+from], netip.MustParseAddrPort(m.ip(to)+":80"))
 }
 
 // expect checks the client's connections to a pod or Service, given as "NAME SHARE%" or "error SHARE%" for each hop.
-func (w *world) expect(to, want string) route.Result {
-	w.Helper()
-	return w.expectIn(w.state(), "client", to, want)
+func (m *multicluster) expect(to, want string) route.Result {
+	m.Helper()
+	return m.expectIn(m.state(), "client", to, want)
 }
 
-func (w *world) expectIn(s *route.State, from, to, want string) route.Result {
-	w.Helper()
-	result := w.route(s, from, to)
+func (m *multicluster) expectIn(s *route.State, from, to, want string) route.Result {
+	m.Helper()
+	result := m.route(s, from, to)
 	var got []string
 	for _, h := range result.Hops {
 		name := cmp.Or(h.Workload.GetName(), "passthrough")
@@ -215,14 +215,14 @@ func (w *world) expectIn(s *route.State, from, to, want string) route.Result {
 		got = append(got, fmt.Sprintf("%s %.0f%%", name, 100*h.Share))
 	}
 	if strings.Join(got, ", ") != want {
-		w.Fatalf("connections to %s: %v, want %s\n%s", to, got, want, strings.Join(result.Steps, "\n"))
+		m.Fatalf("connections to %s: %v, want %s\n%s", to, got, want, strings.Join(result.Steps, "\n"))
 	}
 	return result
 }
 
 // client is a delta ADS client that subscribes as ztunnel does.
 type client struct {
-	*world
+	*multicluster
 	ctx       context.Context
 	requests  chan *discovery.DeltaDiscoveryRequest
 	has       map[string]map[string]*wds.Resource // by type
@@ -231,22 +231,22 @@ type client struct {
 	err       error
 }
 
-func (w *world) dial(cluster string) *client {
-	if w.server == nil {
-		w.server = wds.New(w.config)
-		w.Cleanup(w.server.Close)
+func (m *multicluster) dial(cluster string) *client {
+	if m.server == nil {
+		m.server = wds.New(m.config)
+		m.Cleanup(m.server.Close)
 	}
 	c := &client{
-		world: w, ctx: w.Context(), requests: make(chan *discovery.DeltaDiscoveryRequest, 10), observe: func() {},
+		multicluster: m, ctx: m.Context(), requests: make(chan *discovery.DeltaDiscoveryRequest, 10), observe: func() {},
 		has: map[string]map[string]*wds.Resource{wds.AddressType: {}, wds.AuthorizationType: {}},
 	}
-	go func(s *wds.Server) { c.err = s.Serve(c.ctx, cluster, "test", c) }(w.server)
+	go func(s *wds.Server) { c.err = s.Serve(c.ctx, cluster, "test", c) }(m.server)
 	return c
 }
 
 // connect starts a client, with the resources of an earlier one if that is given.
-func (w *world) connect(cluster string, earlier *client) *client {
-	c := w.dial(cluster)
+func (m *multicluster) connect(cluster string, earlier *client) *client {
+	c := m.dial(cluster)
 	for _, typeURL := range []string{wds.AddressType, wds.AuthorizationType} {
 		if earlier != nil {
 			c.has[typeURL] = maps.Clone(earlier.has[typeURL])

@@ -62,20 +62,20 @@ func TestOpenConnectionsFollowEveryPolicyChange(t *testing.T) {
 		{rule("b", "x", "ALLOW", 80), rule("c", "", "ALLOW", 81)},
 		{rule("c", "", "ALLOW", 81)},
 	}
-	run(t, "all pairs", func(w *world) {
-		a := w.withPolicies()
+	run(t, "all pairs", func(m *multicluster) {
+		a := m.withPolicies()
 		set := func(state [][3]string) {
 			var objects []policy.Object
 			for _, o := range state {
-				objects = append(objects, w.policy(o[0], o[1], o[2]))
+				objects = append(objects, m.policy(o[0], o[1], o[2]))
 			}
 			a.Replace("test", objects)
 			synctest.Wait()
 		}
-		w.pod("c1", "p", pod{labels: labels{"app": "x"}})
-		w.pod("c1", "q", pod{labels: labels{"app": "y"}})
+		m.pod("c1", "p", pod{labels: labels{"app": "x"}})
+		m.pod("c1", "q", pod{labels: labels{"app": "y"}})
 		set(nil)
-		c := w.connect("c1", nil)
+		c := m.connect("c1", nil)
 		closed := 0
 		for _, before := range states {
 			for _, after := range states {
@@ -88,29 +88,29 @@ func TestOpenConnectionsFollowEveryPolicyChange(t *testing.T) {
 				set(after)
 				c.observe = func() {}
 				if open != c.admits("p", 80) {
-					w.Errorf("from %v to %v: open is %t, unlike for a new connection", before, after, open)
+					m.Errorf("from %v to %v: open is %t, unlike for a new connection", before, after, open)
 				} else if !open {
 					closed++
 				}
 			}
 		}
 		if closed < 30 {
-			w.Errorf("only %d changes closed the connection", closed)
+			m.Errorf("only %d changes closed the connection", closed)
 		}
 	})
-	run(t, "policies that are too large to repeat are reported, and still decide new connections", func(w *world) {
+	run(t, "policies that are too large to repeat are reported, and still decide new connections", func(m *multicluster) {
 		var blocks []string
 		for i := range 3000 {
 			blocks = append(blocks, fmt.Sprintf(`"172.16.%d.%d"`, i/256, i%256))
 		}
-		w.withPolicies().Replace("test", []policy.Object{w.policy("AuthorizationPolicy", "large",
+		m.withPolicies().Replace("test", []policy.Object{m.policy("AuthorizationPolicy", "large",
 			"{"+selector+`, "rules": [{"from": [{"source": {"ipBlocks": [`+strings.Join(blocks, ",")+`]}}]}]}`)})
-		w.pod("c1", "p", pod{labels: labels{"app": "x"}})
-		c := w.connect("c1", nil)
-		warnings, err := w.server.Warnings(w.Context())
-		if w.check(err); c.admits("p", 80) ||
+		m.pod("c1", "p", pod{labels: labels{"app": "x"}})
+		c := m.connect("c1", nil)
+		warnings, err := m.server.Warnings(m.Context())
+		if m.check(err); c.admits("p", 80) ||
 			!strings.Contains(fmt.Sprint(warnings), "may leave open connections open") {
-			w.Errorf("warnings %q", warnings)
+			m.Errorf("warnings %q", warnings)
 		}
 	})
 }

@@ -47,36 +47,36 @@ const envoyHTTP = `{name: http, typed_config: {
         http_filters: [{name: router, typed_config: {"@type": $TYPE.filters.http.router.v3.Router}}],
         route_config: {virtual_hosts: [{name: all, domains: ["*"], routes: [{match: {prefix: /},`
 
-func (w *world) startEnvoy(binary string) *parts.Process {
+func (t *trial) startEnvoy(binary string) *parts.Process {
 	file := func(name string, data []byte) string {
-		path := filepath.Join(w.dir, name)
+		path := filepath.Join(t.dir, name)
 		parts.Check(os.WriteFile(path, data, 0o600))
 		return path
 	}
 	tls := fmt.Sprintf(envoyTLS, strings.Join(envoy.MLDSASignatureAlgorithms, ", "),
-		file("chain.pem", trust.EncodeCertificates(w.own.Chain...)),
-		file("key.pem", parts.Must(trust.EncodeKey(w.own.Key))),
-		file("root.pem", trust.EncodeCertificates(w.own.Bundle.Roots()...)))
+		file("chain.pem", trust.EncodeCertificates(t.own.Chain...)),
+		file("key.pem", parts.Must(trust.EncodeKey(t.own.Key))),
+		file("root.pem", trust.EncodeCertificates(t.own.Bundle.Roots()...)))
 	port := fmt.Sprint(parts.Must(process.FreePort()))
 	config := strings.NewReplacer("$TYPE", "type.googleapis.com/envoy.extensions", "$TLS", tls, "$PORT", port,
-		"$INNER", fmt.Sprintf("{pipe: {path: %q}}", filepath.Join(w.dir, "inner")),
+		"$INNER", fmt.Sprintf("{pipe: {path: %q}}", filepath.Join(t.dir, "inner")),
 	).Replace(strings.ReplaceAll(envoyConfig, "$HTTP", envoyHTTP))
-	w.url = "http://127.0.0.1:" + port
-	w.envoy = parts.Must(parts.Start(w.ctx, w.dir, binary,
+	t.url = "http://127.0.0.1:" + port
+	t.envoy = parts.Must(parts.Start(t.ctx, t.dir, binary,
 		"-c", file("envoy.yaml", []byte(config)), "--disable-hot-restart", "--concurrency", "1"))
-	if err := w.envoy.WaitFor(w.ctx, "a request passes", func() bool { return w.request() == nil }); err != nil {
-		w.envoy.Stop()
+	if err := t.envoy.WaitFor(t.ctx, "a request passes", func() bool { return t.request() == nil }); err != nil {
+		t.envoy.Stop()
 		parts.Check(err)
 	}
-	return w.envoy
+	return t.envoy
 }
 
-func (w *world) request() error {
-	_, err := process.HTTPGet(http.DefaultClient, w.url)
+func (t *trial) request() error {
+	_, err := process.HTTPGet(http.DefaultClient, t.url)
 	return err
 }
 
-func (w *world) envoyTime(n int) float64 {
-	clock := func() time.Duration { return parts.Must(parts.CPUTime(w.envoy.PID())) }
-	return each(clock, n, func() { parts.Check(w.request()) })
+func (t *trial) envoyTime(n int) float64 {
+	clock := func() time.Duration { return parts.Must(parts.CPUTime(t.envoy.PID())) }
+	return each(clock, n, func() { parts.Check(t.request()) })
 }

@@ -53,15 +53,15 @@ type measure[T fmt.Stringer] struct {
 	run        func(subject T, n int) float64
 }
 
-var measures = []measure[*world]{
-	{"signature", "us", (*world).signatureTime},
-	{"certificate, server", "us", (*world).serverTime},
-	{"certificate, agent", "us", (*world).agentTime},
-	{"leaf", "bytes", func(w *world, _ int) float64 { return float64(len(w.own.Leaf().Raw)) }},
-	{"root", "bytes", func(w *world, _ int) float64 { return float64(len(w.own.Bundle.Roots()[0].Raw)) }},
-	{"handshake, Go", "us", (*world).goTime},
-	{"handshake, Go", "bytes", (*world).goBytes},
-	{"handshake, Envoy", "us", (*world).envoyTime},
+var measures = []measure[*trial]{
+	{"signature", "us", (*trial).signatureTime},
+	{"certificate, server", "us", (*trial).serverTime},
+	{"certificate, agent", "us", (*trial).agentTime},
+	{"leaf", "bytes", func(t *trial, _ int) float64 { return float64(len(t.own.Leaf().Raw)) }},
+	{"root", "bytes", func(t *trial, _ int) float64 { return float64(len(t.own.Bundle.Roots()[0].Raw)) }},
+	{"handshake, Go", "us", (*trial).goTime},
+	{"handshake, Go", "bytes", (*trial).goBytes},
+	{"handshake, Envoy", "us", (*trial).envoyTime},
 }
 
 func main() {
@@ -77,12 +77,12 @@ func main() {
 	dir := parts.Must(os.MkdirTemp("", "keytypes"))
 	defer os.RemoveAll(dir)
 	envoy := filepath.Join(cmp.Or(os.Getenv("CHANCERY_TOOLS"), parts.Must(filepath.Abs(".tools"))), "envoy")
-	var worlds []*world
+	var trials []*trial
 	for i, c := range choices {
-		w := newWorld(ctx, filepath.Join(dir, fmt.Sprint(i)), c)
-		defer w.close()
-		defer w.startEnvoy(envoy).Stop()
-		worlds = append(worlds, w)
+		t := newTrial(ctx, filepath.Join(dir, fmt.Sprint(i)), c)
+		defer t.close()
+		defer t.startEnvoy(envoy).Stop()
+		trials = append(trials, t)
 	}
 	tokenKeys := []*tokenKey{
 		newTokenKey(jose.ES256, ca.P256), newTokenKey(jose.ES384, ca.P384), newTokenKey(jose.RS256, ca.RSA),
@@ -91,7 +91,7 @@ func main() {
 	defer out.Flush()
 	fmt.Fprintln(out, "MEASURE\tROOT/ISSUER/LEAF\tCOST\tRATIO")
 	for _, m := range measures {
-		m.compare(ctx, out, worlds, *rounds, *n)
+		m.compare(ctx, out, trials, *rounds, *n)
 	}
 	for _, m := range tokenMeasures {
 		m.compare(ctx, out, tokenKeys, *rounds, *n)

@@ -49,8 +49,8 @@ func run(args []string, out io.Writer) error {
 		return errors.New("there should be a service, an endpoint for each, and a change")
 	}
 	for _, namespaces := range []int{min(200, *services), 1} {
-		w := world{*services, *endpoints / *services, namespaces}
-		if err := w.measure(*changes, out); err != nil {
+		k := syntheticCluster{*services, *endpoints / *services, namespaces}
+		if err := k.measure(*changes, out); err != nil {
 			return err
 		}
 		debug.FreeOSMemory()
@@ -58,17 +58,19 @@ func run(args []string, out io.Writer) error {
 	return nil
 }
 
-// world is a cluster of some size. All of an object follows from its number.
-type world struct{ services, pods, namespaces int }
+// syntheticCluster is a cluster of some size. All of an object follows from its number.
+type syntheticCluster struct{ services, pods, namespaces int }
 
-func (w world) namespace(service int) string { return fmt.Sprintf("team-%04d", service%w.namespaces) }
+func (k syntheticCluster) namespace(service int) string {
+	return fmt.Sprintf("team-%04d", service%k.namespaces)
+}
 
-func (w world) service(i int) *naming.Service {
-	return &naming.Service{Namespace: w.namespace(i), Name: fmt.Sprintf("service-%05d", i), Selector: naming.LabelsOf(map[string]string{"app": fmt.Sprintf("service-%05d", i)})}
+func (k syntheticCluster) service(i int) *naming.Service {
+	return &naming.Service{Namespace: k.namespace(i), Name: fmt.Sprintf("service-%05d", i), Selector: naming.LabelsOf(map[string]string{"app": fmt.Sprintf("service-%05d", i)})}
 }
 
 // pod has the labels of a pod of a mesh.
-func (w world) pod(service, n int, account string) *naming.Pod {
+func (k syntheticCluster) pod(service, n int, account string) *naming.Pod {
 	name := fmt.Sprintf("service-%05d", service)
 	labels := map[string]string{
 		"app": name, "version": "v1", "pod-template-hash": fmt.Sprintf("%010x", service), "app.kubernetes.io/managed-by": "Helm", "app.kubernetes.io/name": name,
@@ -78,7 +80,7 @@ func (w world) pod(service, n int, account string) *naming.Pod {
 		labels["statefulset.kubernetes.io/pod-name"] = fmt.Sprintf("%s-%d", name, n)
 	}
 	return &naming.Pod{
-		Namespace: w.namespace(service), Name: fmt.Sprintf("%s-%010x-%05x", name, service, n), UID: uid(service, n), Account: account, Labels: naming.LabelsOf(labels),
+		Namespace: k.namespace(service), Name: fmt.Sprintf("%s-%010x-%05x", name, service, n), UID: uid(service, n), Account: account, Labels: naming.LabelsOf(labels),
 	}
 }
 
@@ -87,9 +89,9 @@ func uid(service, n int) naming.UID { return naming.UIDOf(fmt.Sprintf("%d/%d", s
 func account(service int) string { return fmt.Sprintf("account-%05d", service) }
 
 // slice has the endpoints of a service, and one more where a pod came.
-func (w world) slice(service int, more bool) *naming.Slice {
-	s := &naming.Slice{Namespace: w.namespace(service), Name: fmt.Sprintf("service-%05d-abcde", service), Service: fmt.Sprintf("service-%05d", service)}
-	n := w.pods
+func (k syntheticCluster) slice(service int, more bool) *naming.Slice {
+	s := &naming.Slice{Namespace: k.namespace(service), Name: fmt.Sprintf("service-%05d-abcde", service), Service: fmt.Sprintf("service-%05d", service)}
+	n := k.pods
 	if more {
 		n++
 	}
@@ -99,8 +101,8 @@ func (w world) slice(service int, more bool) *naming.Slice {
 	return s
 }
 
-// open makes an engine that has read the world.
-func (w world) open(changed func([]string)) (*naming.Engine, error) {
+// open makes an engine that has read the cluster.
+func (k syntheticCluster) open(changed func([]string)) (*naming.Engine, error) {
 	td, err := trust.ParseDomain("cluster.local")
 	if err != nil {
 		return nil, err
@@ -110,11 +112,11 @@ func (w world) open(changed func([]string)) (*naming.Engine, error) {
 		return nil, err
 	}
 	var services, slices, pods []naming.Object
-	for i := range w.services {
-		services = append(services, w.service(i))
-		slices = append(slices, w.slice(i, false))
-		for n := range w.pods {
-			pods = append(pods, w.pod(i, n, account(i)))
+	for i := range k.services {
+		services = append(services, k.service(i))
+		slices = append(slices, k.slice(i, false))
+		for n := range k.pods {
+			pods = append(pods, k.pod(i, n, account(i)))
 		}
 	}
 	c := e.Cluster("c")
@@ -124,10 +126,10 @@ func (w world) open(changed func([]string)) (*naming.Engine, error) {
 	return e, nil
 }
 
-func (w world) measure(changes int, out io.Writer) error {
+func (k syntheticCluster) measure(changes int, out io.Writer) error {
 	before := heap()
 	told := 0
-	e, err := w.open(func(s []string) { told += len(s) })
+	e, err := k.open(func(s []string) { told += len(s) })
 	if err != nil {
 		return err
 	}
@@ -136,9 +138,9 @@ func (w world) measure(changes int, out io.Writer) error {
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(out, "world services=%d endpoints=%d namespaces=%d\n", w.services, w.services*w.pods, w.namespaces)
+	fmt.Fprintf(out, "world services=%d endpoints=%d namespaces=%d\n", k.services, k.services*k.pods, k.namespaces)
 	fmt.Fprintf(out, "memory held=%.1fMB process private=%.1fMB with the lists that were read (target %d MB: %s)\n", float64(held)/1e6, memory.Private, targetMemory, verdict(memory.Private < targetMemory))
-	all, worked, err := w.change(e, changes)
+	all, worked, err := k.change(e, changes)
 	if err != nil {
 		return err
 	}
@@ -146,7 +148,7 @@ func (w world) measure(changes int, out io.Writer) error {
 		return fmt.Errorf("%d changes of lists were told", told)
 	}
 	begun := time.Now()
-	if _, err := w.open(nil); err != nil {
+	if _, err := k.open(nil); err != nil {
 		return err
 	}
 	full := time.Since(begun)
@@ -167,7 +169,7 @@ func spread(all []time.Duration) (p50, p99, most time.Duration) {
 
 // change lets a pod of another account come to a service, as an endpoint too, and go again, many times. It returns how long each change took,
 // and the processor's time of that, with what it had to help the garbage collector: the rest it waited for others on the machine.
-func (w world) change(e *naming.Engine, changes int) (all, worked []time.Duration, err error) {
+func (k syntheticCluster) change(e *naming.Engine, changes int) (all, worked []time.Duration, err error) {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	c := e.Cluster("c")
@@ -179,11 +181,11 @@ func (w world) change(e *naming.Engine, changes int) (all, worked []time.Duratio
 		worked = append(worked, processorTime()-used)
 	}
 	for i := range changes {
-		service := i * 7919 % w.services
-		name := w.namespace(service) + "/" + w.service(service).Name
-		pod := w.pod(service, w.pods, fmt.Sprintf("new-%d", i))
-		with := w.slice(service, true)
-		without := w.slice(service, false)
+		service := i * 7919 % k.services
+		name := k.namespace(service) + "/" + k.service(service).Name
+		pod := k.pod(service, k.pods, fmt.Sprintf("new-%d", i))
+		with := k.slice(service, true)
+		without := k.slice(service, false)
 		was := len(e.Naming().Allowed(name))
 		timed(func() { c.Put(pod) })
 		if is := len(e.Naming().Allowed(name)); is != was+1 {

@@ -54,11 +54,11 @@ func run(ctx context.Context, args []string, stdout io.Writer) error {
 	}
 	var missed []error
 	for _, names := range []string{"different", "equal"} {
-		w, err := newWorld(names == "equal")
+		f, err := newFederation(names == "equal")
 		if err != nil {
 			return err
 		}
-		if err := w.compare(ctx, stdout, names, *pairs, *rounds); err != nil {
+		if err := f.compare(ctx, stdout, names, *pairs, *rounds); err != nil {
 			missed = append(missed, err)
 		}
 	}
@@ -72,15 +72,15 @@ type peer struct {
 	root  *x509.CertPool // the one that it leads to
 }
 
-type world struct {
+type federation struct {
 	peers   []peer
 	bundles map[trust.Domain]*trust.Bundle
 }
 
-// newWorld creates the CAs of all trust domains. The roots of one domain have distinct names, or equal ones, as when a
-// root is renewed under its old name.
-func newWorld(equalNames bool) (*world, error) {
-	w := &world{bundles: map[trust.Domain]*trust.Bundle{}}
+// newFederation creates the CAs of all trust domains. The roots of one domain have distinct names, or equal ones, as
+// when a root is renewed under its old name.
+func newFederation(equalNames bool) (*federation, error) {
+	f := &federation{bundles: map[trust.Domain]*trust.Bundle{}}
 	for d := range domains {
 		td, err := trust.ParseDomain(fmt.Sprintf("domain-%d.example", d))
 		if err != nil {
@@ -97,14 +97,14 @@ func newWorld(equalNames bool) (*world, error) {
 				return nil, err
 			}
 			all = append(all, root)
-			w.peers = append(w.peers, p)
+			f.peers = append(f.peers, p)
 		}
-		w.bundles[td], err = trust.NewBundle(td, 1, all)
+		f.bundles[td], err = trust.NewBundle(td, 1, all)
 		if err != nil {
 			return nil, err
 		}
 	}
-	return w, nil
+	return f, nil
 }
 
 // newPeer makes a root, an issuer below it, and an SVID.
@@ -162,8 +162,8 @@ func sign(template, parent *x509.Certificate, key, by *ecdsa.PrivateKey) (*x509.
 }
 
 // ours verifies by the bundle of the leaf's trust domain.
-func (w *world) ours(p *peer, now time.Time) error {
-	id, _, err := trust.Verify(p.chain, func(d trust.Domain) *trust.Bundle { return w.bundles[d] }, now)
+func (f *federation) ours(p *peer, now time.Time) error {
+	id, _, err := trust.Verify(p.chain, func(d trust.Domain) *trust.Bundle { return f.bundles[d] }, now)
 	if err == nil && id != p.id {
 		err = fmt.Errorf("verified %s as %s", p.id, id)
 	}
@@ -171,7 +171,7 @@ func (w *world) ours(p *peer, now time.Time) error {
 }
 
 // floor verifies by one root, as crypto/tls does.
-func (w *world) floor(p *peer, now time.Time) error {
+func (f *federation) floor(p *peer, now time.Time) error {
 	intermediates := x509.NewCertPool()
 	for _, c := range p.chain[1:] {
 		intermediates.AddCert(c)
@@ -181,31 +181,31 @@ func (w *world) floor(p *peer, now time.Time) error {
 }
 
 // measure returns what one verification takes.
-func (w *world) measure(verify func(*peer, time.Time) error, rounds int) (time.Duration, error) {
+func (f *federation) measure(verify func(*peer, time.Time) error, rounds int) (time.Duration, error) {
 	runtime.GC()
 	begun := time.Now()
 	for range rounds {
-		for i := range w.peers {
-			if err := verify(&w.peers[i], begun); err != nil {
+		for i := range f.peers {
+			if err := verify(&f.peers[i], begun); err != nil {
 				return 0, err
 			}
 		}
 	}
-	return time.Since(begun) / time.Duration(rounds*len(w.peers)), nil
+	return time.Since(begun) / time.Duration(rounds*len(f.peers)), nil
 }
 
-func (w *world) compare(ctx context.Context, stdout io.Writer, names string, pairs, rounds int) error {
+func (f *federation) compare(ctx context.Context, stdout io.Writer, names string, pairs, rounds int) error {
 	var ratios []float64
 	var ours, floor []time.Duration
 	for i := range pairs + 1 {
 		if err := ctx.Err(); err != nil {
 			return err
 		}
-		a, err := w.measure(w.ours, rounds)
+		a, err := f.measure(f.ours, rounds)
 		if err != nil {
 			return err
 		}
-		b, err := w.measure(w.floor, rounds)
+		b, err := f.measure(f.floor, rounds)
 		if err != nil {
 			return err
 		}

@@ -4,26 +4,21 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
-	"os"
-	"os/exec"
-	"path/filepath"
 	"strings"
 	"testing"
 	"time"
 
-	authenticationv1 "k8s.io/api/authentication/v1"
 	"k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/dynamic"
 	"k8s.io/client-go/tools/clientcmd"
-	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
 	"sigs.k8s.io/yaml"
 
-	"github.com/chancery-project/chancery/internal/testenv"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/test/apiserver"
+	"github.com/chancery-project/chancery/test/installation"
 	"github.com/chancery-project/chancery/test/process"
 )
 
@@ -57,10 +52,7 @@ func documents(t testing.TB, text string) map[string]object {
 }
 
 func helmTemplate(t testing.TB, values string) (string, error) {
-	out, err := exec.CommandContext(t.Context(), filepath.Join(process.Tool(t, "kubernetes"), "bin/helm"), "template",
-		"chancery", filepath.Join(process.Root(t), "deploy/helm/chancery"), "-n", "chancery", "--no-hooks",
-		"--kube-version", "1.34.0", "--set", "image=chancery,"+values).CombinedOutput()
-	return string(out), err
+	return installation.HelmTemplate(t, "chancery", "--no-hooks", "--set", values).CombinedOutput()
 }
 
 func chart(t testing.TB, values string) map[string]object {
@@ -81,44 +73,36 @@ func serverConfig(t testing.TB, chart map[string]object) (config map[string]any)
 
 // cluster is an API server, and a Chancery server with the chart's permissions.
 type cluster struct {
-	*apiserver.Server
-	api                dynamic.Interface
-	chart              map[string]object
-	bin, dir, hookAddr string
-	server             *process.Process
+	installation.Cluster
+	api      dynamic.Interface
+	chart    map[string]object
+	hookAddr string
+	server   *process.Process
 }
 
 func newCluster(t *testing.T) *cluster { return newClusterWith(t, "linkerd.redirect=none") }
 
 func newClusterWith(t *testing.T, values string) *cluster {
-	process.SkipShort(t)
 	c := &cluster{
-		Server: apiserver.Start(t, ""), chart: chart(t, "linkerd.enabled=true,linkerd.installCRDs=true,"+values),
-		bin: testenv.Binary(t), hookAddr: process.FreeAddr(t),
+		Cluster: installation.NewCluster(t), hookAddr: process.FreeAddr(t),
+		chart: chart(t, "linkerd.enabled=true,linkerd.installCRDs=true,"+values),
 	}
 	cfg, err := clientcmd.BuildConfigFromFlags("", c.AdminKubeconfig)
 	must(t, err)
 	cfg.QPS = -1
 	c.api, err = dynamic.NewForConfig(cfg)
 	must(t, err)
-	c.dir, err = os.MkdirTemp("", "l5d") // short enough for the admin socket
-	must(t, err)
-	t.Cleanup(func() { os.RemoveAll(c.dir) })
 	c.defineKinds(t)
 	c.create(t, parse(t, "{apiVersion: v1, kind: Namespace, metadata: {name: chancery}}"))
 	for _, name := range []string{"ServiceAccount chancery", "ClusterRole chancery-server",
 		"ClusterRoleBinding chancery-server", "Service chancery-linkerd"} {
 		c.create(t, c.chart[name])
 	}
-	token, err := c.RequestToken(t.Context(), "chancery", "chancery", authenticationv1.TokenRequestSpec{})
-	must(t, err)
-	must(t, c.WriteKubeconfig(filepath.Join(c.dir, "kubeconfig"), &clientcmdapi.AuthInfo{Token: token}))
+	c.WriteServerKubeconfig(t, "chancery")
 	_, err = c.CreatePod(t.Context(), apiserver.NewPod("web-0", "web", "node-a"))
 	must(t, err)
 	c.configure(t, true)
-	if out, err := c.run("authority", "init"); err != nil {
-		t.Fatalf("%v: %s", err, out)
-	}
+	c.InitAuthority(t)
 	return c
 }
 
@@ -159,9 +143,7 @@ func (c *cluster) configure(t *testing.T, linkerd bool) {
 	if linkerd {
 		config["linkerd"] = rendered["linkerd"]
 	}
-	text, err := yaml.Marshal(config)
-	must(t, err)
-	must(t, os.WriteFile(filepath.Join(c.dir, "server.yaml"), text, 0o600))
+	c.WriteYAML(t, "server.yaml", config)
 }
 
 // restart starts the server, after stopping any earlier one. It runs until t ends.
@@ -169,30 +151,16 @@ func (c *cluster) restart(t *testing.T) {
 	if c.server != nil {
 		must(t, c.server.Stop(t, 30*time.Second))
 	}
-	c.server = process.Start(t, process.Config{
-		Name: "server", Path: c.bin, Args: []string{"server", "-c", "server.yaml"}, Dir: c.dir,
-	})
+	c.server = c.Start(t, "server", "server.yaml")
 	eventually(t, "the server has read all sources", func() error {
-		_, err := c.statuses()
+		_, err := c.statuses(t)
 		return err
 	})
 }
 
-// run returns the standard output of a command. The error includes its standard error.
-func (c *cluster) run(args ...string) (string, error) {
-	var stderr strings.Builder
-	cmd := exec.Command(c.bin, append(args, "-c", filepath.Join(c.dir, "server.yaml"))...)
-	cmd.Stderr = &stderr
-	out, err := cmd.Output()
-	if err != nil {
-		err = fmt.Errorf("%w: %s", err, &stderr)
-	}
-	return string(out), err
-}
-
 // statuses returns `policy status` by KIND.GROUP NAMESPACE/NAME, or an error if a source is failing.
-func (c *cluster) statuses() (map[string]policy.Status, error) {
-	out, failed := c.run("policy", "status", "-o", "json") // exits with 1 for invalid objects
+func (c *cluster) statuses(t *testing.T) (map[string]policy.Status, error) {
+	out, failed := c.Admin(t, "policy", "status", "-o", "json").Output() // exits with 1 for invalid objects
 	var list struct {
 		Policies []policy.Status
 		Failure  []string `json:"trouble"`
@@ -279,7 +247,7 @@ func refOf(o object) string {
 func (c *cluster) awaitAttached(t *testing.T, o object, pods int) {
 	t.Helper()
 	eventually(t, fmt.Sprintf("%s is attached to %d pods", refOf(o), pods), func() error {
-		all, err := c.statuses()
+		all, err := c.statuses(t)
 		if s, known := all[refOf(o)]; err == nil && (known != (pods >= 0) || (known && s.Attached != pods)) {
 			err = fmt.Errorf("%+v", s)
 		}
@@ -291,7 +259,8 @@ func (c *cluster) awaitAttached(t *testing.T, o object, pods int) {
 func (c *cluster) awaitDecision(t *testing.T, path, want string) {
 	t.Helper()
 	eventually(t, want+" for "+path, func() error {
-		out, err := c.run("policy", "explain", "--from", "viz/prom", "--to", "default/web-0:8080", "--path", path)
+		out, err := c.Admin(t, "policy", "explain", "--from", "viz/prom", "--to", "default/web-0:8080",
+			"--path", path).Output()
 		if !strings.HasPrefix(out, want) {
 			return fmt.Errorf("%v: %s", err, out)
 		}

@@ -89,7 +89,7 @@ func (c *cluster) register(t *testing.T, name, path string) {
 func (c *cluster) tool(t *testing.T, program, namespace string, args ...string) string {
 	t.Helper()
 	cmd := exec.Command(process.Tool(t, "kubernetes/bin/"+program), append(args, "-n", namespace)...)
-	cmd.Env = append(os.Environ(), "KUBECONFIG="+c.AdminKubeconfig, "HOME="+c.dir)
+	cmd.Env = append(os.Environ(), "KUBECONFIG="+c.AdminKubeconfig, "HOME="+c.Dir)
 	out, err := cmd.CombinedOutput()
 	if err != nil {
 		t.Fatalf("%s %q: %v: %s", program, args, err, out)
@@ -112,7 +112,7 @@ func TestRedirect(t *testing.T) {
 		apply := func(o object) string {
 			data, err := json.Marshal(o)
 			must(t, err)
-			file := filepath.Join(c.dir, "object.json")
+			file := c.Path("object.json")
 			must(t, os.WriteFile(file, data, 0o600))
 			return c.tool(t, "kubectl", "default", "create", "--dry-run=server", "-f", file)
 		}
@@ -228,8 +228,8 @@ func (c *cluster) testConfigPermission(t *testing.T) {
 	expect := func(decision, finding string) {
 		t.Helper()
 		eventually(t, decision+" and the finding "+finding, func() error {
-			out, _ := c.run("policy", "explain", "--from", "a/b", "--to", "default/meshed:8080")
-			status, _ := c.run("status")
+			out, _ := c.Admin(t, "policy", "explain", "--from", "a/b", "--to", "default/meshed:8080").Output()
+			status, _ := c.Admin(t, "status").Output()
 			if !strings.HasPrefix(out, decision) || strings.Contains(status, "linkerd-config") != (finding != "") ||
 				!strings.Contains(status, finding) {
 				return fmt.Errorf("got %s and %s", out, status)

@@ -9,8 +9,6 @@ import (
 	"time"
 
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
-
-	"github.com/chancery-project/chancery/test/process"
 )
 
 const serverSpec = "podSelector: {matchLabels: {app: web}}, port: 8080"
@@ -67,11 +65,9 @@ func (c *cluster) testServicesPermission(t *testing.T) {
 	})
 	c.create(t, role)
 	must(t, c.server.Stop(t, 30*time.Second))
-	c.server = process.Start(t, process.Config{
-		Name: "server", Path: c.bin, Args: []string{"server", "-c", "server.yaml"}, Dir: c.dir,
-	})
+	c.server = c.Start(t, "server", "server.yaml")
 	eventually(t, "status reports the missing permission", func() error {
-		if out, _ := c.run("status"); !strings.Contains(strings.Join(strings.Fields(out), " "), finding) {
+		if out, _ := c.Admin(t, "status").Output(); !strings.Contains(strings.Join(strings.Fields(out), " "), finding) {
 			return errors.New(out)
 		}
 		return nil
@@ -83,7 +79,7 @@ func (c *cluster) testMissingReference(t *testing.T, policy, prom object) {
 	c.awaitCondition(t, policy, "Accepted", "True", "")
 	c.awaitAttached(t, policy, 0)
 	c.awaitDecision(t, "/", "denied")
-	if out, _ := c.run("status"); !strings.Contains(out, "policy.unresolved") {
+	if out, _ := c.Admin(t, "status").Output(); !strings.Contains(out, "policy.unresolved") {
 		t.Errorf("no finding:\n%s", out)
 	}
 	c.create(t, prom)
@@ -189,7 +185,7 @@ func (c *cluster) testInvalidUpdates(t *testing.T, server, policy, prom object, 
 	check := func() {
 		c.awaitAttached(t, policy, 0)
 		c.awaitDecision(t, "/metrics", "denied")
-		all, err := c.statuses()
+		all, err := c.statuses(t)
 		must(t, err)
 		if !all[refOf(server)].LastGood || !all[refOf(route)].LastGood || all[refOf(prom)].LastGood {
 			t.Errorf("only the Server and the route should fall back: %+v", all)

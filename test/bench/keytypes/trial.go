@@ -25,8 +25,8 @@ var id = parts.Must(trust.ParseID("spiffe://cluster.local/ns/shop/sa/web"))
 // batchSize is how many certificates share a sync of the logs, as they do on a busy server.
 const batchSize = 16
 
-// world is a CA and a workload with one choice of key types.
-type world struct {
+// trial is a CA and a workload with one choice of key types.
+type trial struct {
 	ctx context.Context
 	dir string
 	choice
@@ -40,83 +40,83 @@ type world struct {
 	url      string // of envoy
 }
 
-func newWorld(ctx context.Context, dir string, c choice) *world {
+func newTrial(ctx context.Context, dir string, c choice) *trial {
 	parts.Check(os.Mkdir(dir, 0o700))
-	w := &world{
+	t := &trial{
 		ctx: ctx, dir: dir, choice: c, log: parts.Must(audit.Open(filepath.Join(dir, "audit.jsonl"))),
 		profile: parts.Must(ca.NewProfile("workload", ca.ProfileConfig{})), key: parts.Must(ca.GenerateKey(c.issuer)),
 	}
 	logDir := filepath.Join(dir, "log")
 	parts.Must(issuelog.Create(logDir, "bench"))
-	w.issuance = parts.Must(issuelog.Open(issuelog.Config{Dir: logDir, Logger: slog.Default()}))
-	w.log.Mirror(w.issuance.Write)
+	t.issuance = parts.Must(issuelog.Open(issuelog.Config{Dir: logDir, Logger: slog.Default()}))
+	t.log.Mirror(t.issuance.Write)
 	made := parts.Must(ca.Create(ctx, ca.CreateConfig{
-		Domain: id.Domain(), KeyType: c.root, IssuerKey: w.key, LogID: ca.MinLogID, Log: w.log,
+		Domain: id.Domain(), KeyType: c.root, IssuerKey: t.key, LogID: ca.MinLogID, Log: t.log,
 	}))
-	w.signer = parts.Must(ca.NewIssuer(ca.IssuerConfig{
+	t.signer = parts.Must(ca.NewIssuer(ca.IssuerConfig{
 		Domain: id.Domain(), Key: made.IssuerKey, Chain: []*x509.Certificate{made.Issuer}, LogID: ca.MinLogID,
-		Bundle: parts.Must(trust.NewBundle(id.Domain(), 1, []*x509.Certificate{made.Root})), Log: w.log,
+		Bundle: parts.Must(trust.NewBundle(id.Domain(), 1, []*x509.Certificate{made.Root})), Log: t.log,
 		SVIDKeyType: c.postQuantum(),
 	}))
-	key := w.newKey()
-	w.own = w.verify(w.issue(parts.Must(pkcs10.Create(key, id.String()))), key)
-	return w
+	key := t.newKey()
+	t.own = t.verify(t.issue(parts.Must(pkcs10.Create(key, id.String()))), key)
+	return t
 }
 
-func (w *world) close() {
-	parts.Check(w.log.Close())
-	parts.Check(w.issuance.Close())
+func (t *trial) close() {
+	parts.Check(t.log.Close())
+	parts.Check(t.issuance.Close())
 }
 
-func (w *world) newKey() crypto.Signer { return parts.Must(ca.GenerateKey(w.leaf)) }
+func (t *trial) newKey() crypto.Signer { return parts.Must(ca.GenerateKey(t.leaf)) }
 
 // issue signs a batch of certificates for a CSR, and returns the last.
-func (w *world) issue(csr []byte) (der []byte) {
+func (t *trial) issue(csr []byte) (der []byte) {
 	var batch ca.Batch
 	for range batchSize {
 		r := parts.Must(pkcs10.Parse(csr))
 		parts.Check(r.CheckSignature())
-		parts.Check(batch.Add(w.signer, w.profile, ca.Request{ID: id, PublicKey: r.PublicKey}))
+		parts.Check(batch.Add(t.signer, t.profile, ca.Request{ID: id, PublicKey: r.PublicKey}))
 	}
 	for _, token := range parts.Must(batch.Prepare()) {
-		der = parts.Must(w.signer.Issue(w.ctx, token)).DER
+		der = parts.Must(t.signer.Issue(t.ctx, token)).DER
 	}
 	return der
 }
 
-func (w *world) verify(leaf []byte, key crypto.Signer) *trust.Identity {
+func (t *trial) verify(leaf []byte, key crypto.Signer) *trust.Identity {
 	chain := []*x509.Certificate{
-		parts.Must(x509.ParseCertificate(leaf)), parts.Must(x509.ParseCertificate(w.signer.Certificate().Raw)),
+		parts.Must(x509.ParseCertificate(leaf)), parts.Must(x509.ParseCertificate(t.signer.Certificate().Raw)),
 	}
-	return parts.Must(trust.NewIdentity(id, chain, key, w.signer.Bundle(), time.Now()))
+	return parts.Must(trust.NewIdentity(id, chain, key, t.signer.Bundle(), time.Now()))
 }
 
 // signatureTime measures the issuer's key alone, on a message of a certificate's size.
-func (w *world) signatureTime(n int) float64 {
-	leaf := w.own.Leaf()
+func (t *trial) signatureTime(n int) float64 {
+	leaf := t.own.Leaf()
 	hash := map[x509.SignatureAlgorithm]crypto.Hash{
 		x509.ECDSAWithSHA256: crypto.SHA256, x509.ECDSAWithSHA384: crypto.SHA384, x509.SHA256WithRSA: crypto.SHA256,
 	}[leaf.SignatureAlgorithm]
-	return each(cpuTime, n, func() { parts.Must(crypto.SignMessage(w.key, rand.Reader, leaf.RawTBSCertificate, hash)) })
+	return each(cpuTime, n, func() { parts.Must(crypto.SignMessage(t.key, rand.Reader, leaf.RawTBSCertificate, hash)) })
 }
 
-func (w *world) serverTime(n int) float64 {
+func (t *trial) serverTime(n int) float64 {
 	var csrs [][]byte
 	for range (n + batchSize - 1) / batchSize {
-		csrs = append(csrs, parts.Must(pkcs10.Create(w.newKey(), id.String())))
+		csrs = append(csrs, parts.Must(pkcs10.Create(t.newKey(), id.String())))
 	}
 	return each(cpuTime, 1, func() {
 		for _, csr := range csrs {
-			w.issue(csr)
+			t.issue(csr)
 		}
-		parts.Check(w.issuance.Sequence())
+		parts.Check(t.issuance.Sequence())
 	}) / float64(len(csrs)*batchSize)
 }
 
-func (w *world) agentTime(n int) float64 {
+func (t *trial) agentTime(n int) float64 {
 	return each(cpuTime, n, func() {
-		parts.Must(pkcs10.Create(w.newKey(), id.String()))
-		w.verify(w.own.Leaf().Raw, w.own.Key)
+		parts.Must(pkcs10.Create(t.newKey(), id.String()))
+		t.verify(t.own.Leaf().Raw, t.own.Key)
 	})
 }
 
@@ -139,9 +139,9 @@ func (c *counted) Write(p []byte) (int, error) {
 }
 
 // handshake returns the bytes of a handshake in which both sides verify the other.
-func (w *world) handshake() int {
-	own := func() *trust.Identity { return w.own }
-	bundle := trust.Only(w.own.Bundle)
+func (t *trial) handshake() int {
+	own := func() *trust.Identity { return t.own }
+	bundle := trust.Only(t.own.Bundle)
 	a, b := net.Pipe()
 	defer a.Close()
 	defer b.Close()
@@ -160,6 +160,6 @@ func (w *world) handshake() int {
 	return wire.bytes
 }
 
-func (w *world) goTime(n int) float64 { return each(cpuTime, n, func() { w.handshake() }) }
+func (t *trial) goTime(n int) float64 { return each(cpuTime, n, func() { t.handshake() }) }
 
-func (w *world) goBytes(int) float64 { return float64(w.handshake()) }
+func (t *trial) goBytes(int) float64 { return float64(t.handshake()) }

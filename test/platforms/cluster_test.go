@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -18,7 +17,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/chancery-project/chancery/test/apiserver"
-	"github.com/chancery-project/chancery/test/bench/parts"
+	"github.com/chancery-project/chancery/test/installation"
 	"github.com/chancery-project/chancery/test/process"
 )
 
@@ -32,17 +31,6 @@ func check(t *testing.T, err error) {
 	if err != nil {
 		t.Fatal(err)
 	}
-}
-
-func run(program string, args ...string) (string, error) {
-	var stderr strings.Builder
-	cmd := exec.Command(program, args...)
-	cmd.Stderr = &stderr
-	out, err := cmd.Output()
-	if err != nil {
-		err = fmt.Errorf("%s %s: %w: %.2000s", filepath.Base(program), args[0], err, &stderr)
-	}
-	return string(out), err
 }
 
 // objects holds YAML documents by KIND/NAME.
@@ -118,18 +106,14 @@ func (all objects) pods(t *testing.T) map[string]*corev1.Pod {
 	return pods
 }
 
-// world is an API server with one release, which each test upgrades to its own values.
-type world struct {
-	*apiserver.Server
-	binary, dir string
-}
+// releaseCluster is an API server with one release, which each test upgrades to its own values.
+type releaseCluster struct{ installation.Cluster }
 
-func newWorld(t *testing.T) *world {
-	dir := t.TempDir()
+func newReleaseCluster(t *testing.T) *releaseCluster {
 	admission, err := filepath.Abs("testdata/admission.yaml")
 	check(t, err)
 	api, err := apiserver.Launch(apiserver.Config{
-		Dir: dir, APIServer: process.Tool(t, "kube-apiserver"), Etcd: process.Tool(t, "etcd"),
+		Dir: t.TempDir(), APIServer: process.Tool(t, "kube-apiserver"), Etcd: process.Tool(t, "etcd"),
 		Args: []string{
 			"--admission-control-config-file=" + admission, "--allow-privileged",
 			"--disable-admission-plugins=ServiceAccount", // no controller creates default accounts
@@ -137,26 +121,22 @@ func newWorld(t *testing.T) *world {
 	})
 	check(t, err)
 	t.Cleanup(api.Stop)
-	w := &world{Server: api, dir: dir}
-	w.binary, err = parts.Binary(t.Context(), dir)
-	check(t, err)
-	w.apply(t, "testdata/cluster.yaml")
-	return w
+	k := &releaseCluster{installation.Cluster{Installation: installation.New(t), Server: api}}
+	k.applyFile(t, "testdata/cluster.yaml")
+	return k
 }
 
-func (w *world) apply(t *testing.T, path string) {
+func (k *releaseCluster) applyFile(t *testing.T, path string) {
 	t.Helper()
-	_, err := run(process.Tool(t, "kubernetes/bin/kubectl"), "apply", "--server-side", "--validate=false", "-f", path,
-		"--kubeconfig", w.AdminKubeconfig, "--cache-dir", w.dir)
-	check(t, err)
+	k.Kubectl(t, "apply", "--server-side", "--validate=false", "-f", path).Must()
 }
 
 // tryUpgrade installs or upgrades the release without running hooks, and returns its objects, including the hooks.
-func (w *world) tryUpgrade(t *testing.T, chart string, args ...string) (objects, error) {
-	out, err := run(process.Tool(t, "kubernetes/bin/helm"), append([]string{
+func (k *releaseCluster) tryUpgrade(t *testing.T, chart string, args ...string) (objects, error) {
+	out, err := installation.Helm(t, append([]string{
 		"upgrade", "--install", "chancery", chart, "-n", "chancery", "--no-hooks", "--disable-openapi-validation",
-		"--kubeconfig", w.AdminKubeconfig, "--qps=1000", "--burst-limit=1000", "-o", "json", "--set", "image=chancery",
-	}, args...)...)
+		"--kubeconfig", k.AdminKubeconfig, "--qps=1000", "--burst-limit=1000", "-o", "json", "--set", "image=chancery",
+	}, args...)...).Output()
 	if err != nil {
 		return nil, err
 	}
@@ -171,22 +151,22 @@ func (w *world) tryUpgrade(t *testing.T, chart string, args ...string) (objects,
 	return split(t, release.Manifest), nil
 }
 
-func (w *world) upgrade(t *testing.T, chart string, args ...string) objects {
+func (k *releaseCluster) upgrade(t *testing.T, chart string, args ...string) objects {
 	t.Helper()
-	all, err := w.tryUpgrade(t, chart, args...)
+	all, err := k.tryUpgrade(t, chart, args...)
 	check(t, err)
 	return all
 }
 
 // await waits until a platform admits a pod, or denies it with this text. Admission reads from caches, which lag.
-func (w *world) await(t *testing.T, platform string, pod *corev1.Pod, denial string) {
+func (k *releaseCluster) await(t *testing.T, platform string, pod *corev1.Pod, denial string) {
 	t.Helper()
 	pod = pod.DeepCopy()
 	pod.Labels = labels.Merge(pod.Labels, labels.Set{"platform": platform})
 	pod.Spec.ServiceAccountName = cmp.Or(pod.Spec.ServiceAccountName, "default") // as the disabled plugin would
 	what := fmt.Sprintf("%s answers %s/%s with the denial %q", platform, pod.Namespace, pod.Name, denial)
 	process.Eventually(t, timeout, what, func() error {
-		_, err := w.Client.CoreV1().Pods(pod.Namespace).Create(t.Context(), pod,
+		_, err := k.Client.CoreV1().Pods(pod.Namespace).Create(t.Context(), pod,
 			metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}})
 		switch {
 		case denial != "" && err == nil:
@@ -199,9 +179,9 @@ func (w *world) await(t *testing.T, platform string, pod *corev1.Pod, denial str
 }
 
 // admitsAll checks every pod of a release.
-func (w *world) admitsAll(t *testing.T, platform string, all objects) {
+func (k *releaseCluster) admitsAll(t *testing.T, platform string, all objects) {
 	t.Helper()
 	for _, pod := range all.pods(t) {
-		w.await(t, platform, pod, "")
+		k.await(t, platform, pod, "")
 	}
 }

@@ -6,16 +6,14 @@ import (
 	"net"
 	"net/http"
 	"os"
-	"os/exec"
-	"path/filepath"
 	"strconv"
 	"strings"
 	"testing"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/testenv"
 	"github.com/chancery-project/chancery/mesh"
 	"github.com/chancery-project/chancery/test/apiserver"
+	"github.com/chancery-project/chancery/test/installation"
 	"github.com/chancery-project/chancery/test/process"
 	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
@@ -24,67 +22,27 @@ const ioTimeout = 30 * time.Second
 
 func must[T any](v T, err error) T { return pkitest.Must(v, err) }
 
-// world is a cluster with a server.
-type world struct {
-	t                         *testing.T
-	api                       *apiserver.Server
-	bin, dir, listen, metrics string
-	server                    *process.Process
+// zone is a cluster with Kuma's CRDs and a server.
+type zone struct {
+	installation.Cluster
+	t               *testing.T // owns the processes, which outlive a subtest
+	listen, metrics string
+	server          *process.Process
 }
 
-func newWorld(t *testing.T) *world {
-	process.SkipShort(t)
-	dir := must(os.MkdirTemp("", "kuma")) // short enough for sockets
-	t.Cleanup(func() { os.RemoveAll(dir) })
-	w := &world{
-		t: t, dir: dir, api: apiserver.Start(t, ""), bin: testenv.Binary(t),
-		listen: process.FreeAddr(t), metrics: process.FreeAddr(t),
-	}
-	w.apply(w.run(process.Tool(t, "kubernetes/bin/helm"), "template",
-		filepath.Join(process.Root(t), "deploy/helm/chancery"),
-		"--kube-version", "1.34.0", "--set", "image=chancery,kuma.installCRDs=true", "-s", "templates/kuma.yaml"))
-	w.kubectl("wait", "--for", "condition=Established", "crd", "--all")
-	w.write("mesh.yaml", "")
-	w.configure("")
-	w.command("authority", "init")
-	return w
+func newZone(t *testing.T) *zone {
+	z := &zone{Cluster: installation.NewCluster(t), t: t, listen: process.FreeAddr(t), metrics: process.FreeAddr(t)}
+	crds := installation.HelmTemplate(t, "default", "--set", "kuma.installCRDs=true", "-s", "templates/kuma.yaml")
+	z.Apply(t, crds.Must())
+	z.Kubectl(t, "wait", "--for", "condition=Established", "crd", "--all").Must()
+	z.Write(t, "mesh.yaml", "")
+	z.configure("")
+	z.InitAuthority(t)
+	return z
 }
 
-func (w *world) run(program string, args ...string) string {
-	w.t.Helper()
-	out, err := exec.Command(program, args...).CombinedOutput()
-	if err != nil {
-		w.t.Fatalf("%s %s: %v\n%s", program, strings.Join(args, " "), err, out)
-	}
-	return string(out)
-}
-
-func (w *world) write(name, text string) string {
-	path := filepath.Join(w.dir, name)
-	if err := os.WriteFile(path+".new", []byte(text), 0o600); err != nil {
-		w.t.Fatal(err)
-	}
-	if err := os.Rename(path+".new", path); err != nil {
-		w.t.Fatal(err)
-	}
-	return path
-}
-
-func (w *world) kubectl(args ...string) {
-	w.t.Helper()
-	w.run(process.Tool(w.t, "kubernetes/bin/kubectl"),
-		append(args, "--kubeconfig", w.api.AdminKubeconfig, "--cache-dir", w.dir)...)
-}
-
-func (w *world) apply(objects string) { w.kubectl("apply", "-f", w.write("objects.yaml", objects)) }
-
-func (w *world) command(args ...string) string {
-	w.t.Helper()
-	return w.run(w.bin, append(args, "-c", filepath.Join(w.dir, "server.yaml"))...)
-}
-
-func (w *world) configure(keys string) string {
-	return w.write("server.yaml", fmt.Sprintf(`
+func (z *zone) configure(keys string) {
+	z.Write(z.t, "server.yaml", fmt.Sprintf(`
 trustDomain: cluster.local
 listen: %s
 metrics: %s
@@ -93,25 +51,25 @@ auditLog: audit.jsonl
 clusters: [{name: z1, issuer: %q, audiences: [chancery], kubeconfig: %s}]
 policy: {clusters: [{name: z1}]}
 mesh: {clusters: [{name: z1}], files: [mesh.yaml], %s}
-`, w.listen, w.metrics, w.api.Issuer, w.api.AdminKubeconfig, keys))
+`, z.listen, z.metrics, z.Issuer, z.AdminKubeconfig, keys))
 }
 
 // serve starts the server, or restarts it, with more keys of the group mesh.
-func (w *world) serve(keys string) {
-	if w.server != nil {
-		w.server.Kill()
+func (z *zone) serve(keys string) {
+	if z.server != nil {
+		z.server.Kill()
 	}
-	w.server = process.StartChancery(w.t, w.bin, "server", w.configure(keys))
-	w.server.WaitHTTP(w.t, process.Timeout, "http://"+w.metrics+"/readyz")
+	z.configure(keys)
+	z.server = z.Start(z.t, "server", "server.yaml")
+	z.server.WaitReady(z.t, z.metrics)
 }
 
 // says waits until the output of an admin command contains a text.
-func (w *world) says(t *testing.T, command, want string) {
+func (z *zone) says(t *testing.T, command, want string) {
 	t.Helper()
 	process.Eventually(t, process.Timeout, command, func() error {
-		out, _ := exec.Command(w.bin, append(strings.Fields(command), "-c",
-			filepath.Join(w.dir, "server.yaml"))...).CombinedOutput()
-		if !strings.Contains(string(out), want) {
+		out, _ := z.Admin(t, strings.Fields(command)...).CombinedOutput()
+		if !strings.Contains(out, want) {
 			return fmt.Errorf("want %q in:\n%s", want, out)
 		}
 		return nil
@@ -125,26 +83,27 @@ type pod struct {
 	listeners map[string]string // by external service
 }
 
-func (w *world) startPod(name string, services ...string) *pod {
+func (z *zone) startPod(name string, services ...string) *pod {
 	spec := apiserver.NewPod(name, name, "node")
 	spec.Labels[mesh.ProxyLabel] = mesh.ProxyLabelValue
-	w.write(name+".token", must(w.api.PodToken(w.t.Context(), must(w.api.CreatePod(w.t.Context(), spec)))))
-	process.Start(w.t, process.Config{Name: name + "-agent", Path: w.bin,
-		Args: []string{"agent", "-c", w.write(name+".yaml", fmt.Sprintf(
-			"{server: %q, serverRoots: roots.pem, cluster: z1, tokenFile: %s.token, socket: %[2]s.sock, labels: {app: %[2]s}, "+
-				"identity: 'spiffe://cluster.local/ns/default/sa/%[2]s', metrics: '127.0.0.1:0'}", w.listen, name))}})
-	p := &pod{admin: process.FreeAddr(w.t), listeners: map[string]string{}}
-	file := filepath.Join(w.dir, name+".json")
+	z.WritePodToken(z.t, name+".token", spec)
+	z.Write(z.t, name+".yaml", fmt.Sprintf(
+		"{server: %q, serverRoots: roots.pem, cluster: z1, tokenFile: %s.token, socket: %[2]s.sock, "+
+			"labels: {app: %[2]s}, identity: 'spiffe://cluster.local/ns/default/sa/%[2]s', metrics: '127.0.0.1:0'}",
+		z.listen, name))
+	z.Start(z.t, "agent", name+".yaml")
+	p := &pod{admin: process.FreeAddr(z.t), listeners: map[string]string{}}
+	file := z.Path(name + ".json")
 	args := []string{
-		"proxy", "bootstrap", "--socket", filepath.Join(w.dir, name+".sock"), "--pod-ip", "127.0.0.1", "--out", file,
+		"proxy", "bootstrap", "--socket", z.Path(name + ".sock"), "--pod-ip", "127.0.0.1", "--out", file,
 		"--envoy-admin", p.admin, "--ready", "off",
 	}
 	for _, s := range services {
-		p.listeners[s] = process.FreeAddr(w.t)
+		p.listeners[s] = process.FreeAddr(z.t)
 		args = append(args, "--outbound", p.listeners[s]+"=kuma.service/"+s+":80")
 	}
-	w.run(w.bin, args...)
-	p.Process = process.StartEnvoy(w.t, process.Tool(w.t, "envoy"), file,
+	z.Command(z.t, args...).Must()
+	p.Process = process.StartEnvoy(z.t, process.Tool(z.t, "envoy"), file,
 		"--drain-time-s", "0", "--drain-strategy", "immediate")
 	return p
 }

@@ -23,15 +23,16 @@ const maxFunction = 80
 
 // pkg is what `go list -json` says of a package.
 type pkg struct {
-	ImportPath, Dir  string
-	Imports, GoFiles []string
+	ImportPath, Dir           string
+	Imports, GoFiles          []string
+	TestImports, XTestImports []string
 }
 
 func (p pkg) dir() string { return strings.TrimPrefix(strings.TrimPrefix(p.ImportPath, module), "/") }
 
 func packages(t *testing.T) []pkg {
 	t.Helper()
-	cmd := exec.Command("go", "list", "-json=ImportPath,Dir,Imports,GoFiles", module+"/...")
+	cmd := exec.Command("go", "list", "-json=ImportPath,Dir,Imports,GoFiles,TestImports,XTestImports", module+"/...")
 	cmd.Stderr = os.Stderr
 	out, err := cmd.StdoutPipe()
 	if err != nil {

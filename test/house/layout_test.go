@@ -10,11 +10,21 @@ import (
 	"testing"
 )
 
+// The top-level directories of the CA, those of the mesh, and those that may know both.
+var (
+	caDirs = []string{
+		"internal", "api", "trust", "kube", "ca", "health", "sds", "admin", "rotate", "sync", "csr", "bundle", "machine",
+		"spire", "fleet", "agent", "server", "diagnose",
+	}
+	meshDirs  = []string{"policy", "mesh"}
+	outerDirs = []string{"deploy", "cmd", "examples", "test"}
+)
+
 // order lists the top-level directories. Each imports only earlier ones.
-var order = []string{
-	"internal", "api", "trust", "kube", "ca", "policy", "health", "sds", "admin", "rotate", "sync", "csr", "bundle",
-	"machine", "mesh", "spire", "fleet", "agent", "server", "diagnose", "deploy", "cmd", "examples", "test",
-}
+var order = slices.Concat(caDirs, meshDirs, outerDirs)
+
+// joiners are the only packages of the product outside the mesh that import it.
+var joiners = []string{"cmd/chancery", "cmd/chancery/agent", "cmd/chancery/dev", "cmd/chancery/extensions", "cmd/chancery/why"}
 
 func topOf(dir string) string {
 	top, _, _ := strings.Cut(dir, "/")
@@ -35,15 +45,72 @@ func TestImportsRunOneWay(t *testing.T) {
 	}
 }
 
+// The tests of the CA may use test aids, so this follows every import of theirs.
+func TestTheCADoesNotKnowTheMesh(t *testing.T) {
+	all := packages(t)
+	imports := map[string][]string{}
+	for _, p := range all {
+		imports[p.ImportPath] = p.Imports
+	}
+	via := map[string]string{} // the chain of imports that leads from a package to the mesh, or ""
+	var pathToMesh func(string) string
+	pathToMesh = func(imported string) string {
+		dir, ours := strings.CutPrefix(imported, module+"/")
+		if _, known := via[imported]; known || !ours {
+			return via[imported]
+		}
+		if slices.Contains(meshDirs, topOf(dir)) {
+			return dir
+		}
+		via[imported] = ""
+		for _, next := range imports[imported] {
+			if rest := pathToMesh(next); rest != "" {
+				via[imported] = dir + " -> " + rest
+			}
+		}
+		return via[imported]
+	}
+	for _, p := range all {
+		if !slices.Contains(caDirs, topOf(p.dir())) {
+			continue
+		}
+		for _, imported := range slices.Concat(p.Imports, p.TestImports, p.XTestImports) {
+			if chain := pathToMesh(imported); chain != "" {
+				t.Errorf("%s or its tests import %s; let an extension supply it", p.dir(), chain)
+			}
+		}
+	}
+}
+
+func TestFewPackagesJoinTheLayers(t *testing.T) {
+	var got []string
+	for _, p := range packages(t) {
+		importsMesh := slices.ContainsFunc(p.Imports, func(imported string) bool {
+			return slices.Contains(meshDirs, topOf(strings.TrimPrefix(imported, module+"/")))
+		})
+		if top := topOf(p.dir()); importsMesh && top != "test" && !slices.Contains(meshDirs, top) {
+			got = append(got, p.dir())
+		}
+	}
+	if !slices.Equal(got, joiners) {
+		t.Errorf("the packages that import the mesh are %v; want %v", got, joiners)
+	}
+	for _, dir := range joiners {
+		if !strings.Contains(read(t, "DESIGN.md"), "`"+dir+"`") {
+			t.Errorf("DESIGN.md does not name %s", dir)
+		}
+	}
+}
+
 // clients matches the agent and the packages behind the admin's commands, apart from doctor, which reads a server's
 // files. serverOnly matches the server and its components, many of which the order would let them import.
 var (
 	clients = regexp.MustCompile(`^(agent(/.+)?|admin/(client|paging|portforward|status)|diagnose/(console|why)|` +
-		`rotate/forecast|deploy/preflight)$`)
-	serverOnly = regexp.MustCompile(`^((server|fleet|mesh/linkerd)(/.+)?|admin/(access|kubeauth)|` +
+		`rotate/forecast|deploy/preflight|mesh/(meshagent|meshconsole|meshwhy|meshsync/meshclient|workloadlist))$`)
+	serverOnly = regexp.MustCompile(`^((server|fleet|mesh/(linkerd|meshserver))(/.+)?|admin/(access|kubeauth)|` +
 		`ca/(backup|retention|store/backends)|kube/(events|webhook)|csr/(clusters|dnsnames|signer)|` +
-		`rotate/(bundlekey|servercert)|bundle/(distribute|federation|jwtkeys|publish|siblings)|` +
-		`machine(/registrations)?|mesh/(control|namingserver|policyserver)|spire/(follow|podids)|deploy/bootstrap)$`)
+		`rotate/(bundlekey|servercert)|bundle/(distribute|federation|jwtkeys|namingserver|publish|siblings)|` +
+		`machine(/registrations)?|mesh/(control|peers|policyserver)|spire/(follow|podids)|deploy/bootstrap)$`)
 )
 
 func TestClientsImportNoComponentOfTheServer(t *testing.T) {
@@ -132,7 +199,7 @@ var users = map[string][]string{
 	"modernc.org/sqlite":                     {"ca/store"},
 	"github.com/zmap/":                       {"ca/lint"},
 	"github.com/cloudflare/cfssl":            {"ca/cfssl", "ca/parent/cfssl", "cmd/chancery/inspect"},
-	"github.com/spf13/cobra":                 {"cmd/"},
+	"github.com/spf13/cobra":                 {"cmd/", "mesh/cmd/", "admin/cli", "server/adminflags"},
 }
 
 var usersOfEnvoy = []string{

@@ -52,7 +52,7 @@ var templateCall = regexp.MustCompile(`\.([A-Z]\w*)`)
 // unusedMethods returns the exported methods whose name no template selects, and no code but their package's tests.
 func unusedMethods(t *testing.T, tree fs.FS) (unused []string) {
 	users := map[string][]string{} // by name: the directories of the tests that select it, and "" for other code
-	templates, _ := fs.Glob(tree, "diagnose/console/templates/*")
+	templates, _ := fs.Glob(tree, "*/*console/templates/*")
 	for _, name := range templates {
 		text, err := fs.ReadFile(tree, name)
 		if err != nil {

@@ -1,0 +1,2 @@
+// Package standalone tests the CA without any extension. Its test binary links nothing of mesh or policy.
+package standalone

@@ -125,7 +125,9 @@ func (c *callDescriber) describeService(
 }
 
 // describeRoute adds what the client's ztunnel does with its connections to a service.
-func (c *callDescriber) describeRoute(ctx context.Context, f *callpath.Facts, client party, service registry.Name) error {
+func (c *callDescriber) describeRoute(
+	ctx context.Context, f *callpath.Facts, client party, service registry.Name,
+) error {
 	from := strings.TrimPrefix(client.Cluster+"/"+client.Namespace+"/"+client.Name, "/")
 	route, err := c.ztunnels.server.Explain(ctx, from, fmt.Sprint(service, ":", f.Port.Number))
 	if err != nil {
@@ -189,7 +191,9 @@ func (c *callDescriber) describeBackends(
 
 // group adds the usable endpoints to f.Backends, with one item for those that are alike. Pods with the same labels have
 // the same policies, so those are looked up once for each item. parties has the workload at each address.
-func (c *callDescriber) group(ctx context.Context, f *callpath.Facts, usable []mesh.Endpoint, parties map[string]party) {
+func (c *callDescriber) group(
+	ctx context.Context, f *callpath.Facts, usable []mesh.Endpoint, parties map[string]party,
+) {
 	ctx, cancel := context.WithTimeout(ctx, policiesTimeout)
 	defer cancel()
 	index := map[string]int{}

@@ -3,7 +3,11 @@
 //
 // A destination has a service's endpoints, which of them take mutual TLS, and the identities that may serve it. These
 // are one value, so an agent never has an endpoint without its identities. Each cluster's destinations and Kuma
-// permissions come from its own view of the registry.
+// permissions come from its own objects and those of the files.
+//
+// A Controller assembles the parts. Publishers has a publisher for each cluster. In each pass, a publisher runs its
+// derivers (Services, pods, Kuma and egress) and publishes their results in a table. Findings, Coverage and Status only
+// read those results.
 //
 // A Service beyond its namespace's budget stays in the table, closed, because connections to an absent one would pass
 // through. Only a pod's status assigns its address, never a Service.

@@ -12,8 +12,8 @@ import (
 // exportAnnotation hides a Service from other namespaces in Istio.
 const exportAnnotation = "networking.istio.io/exportTo"
 
-// gapsWithoutPassthrough returns the findings about objects whose gaps matter only if unknown addresses are closed. x is
-// nil before the first pass.
+// gapsWithoutPassthrough returns the findings about objects whose gaps matter only if unknown addresses are closed. x
+// is nil before the first pass.
 func gapsWithoutPassthrough(c *clusterObjects, x *egressPlan) (all []finding) {
 	if x == nil || !x.mayClose("") {
 		return nil

@@ -15,9 +15,9 @@ import (
 	"github.com/chancery-project/chancery/mesh/registry"
 )
 
-// The files egress*.go derive the destinations that ServiceEntries open outside the mesh: one for each port of each host and
-// address. An entry is such a ServiceEntry, and to open a host means to let clients connect to it. A finding says that
-// an entry does not get what it asks for, and a note only explains what it does.
+// The files egress*.go derive the destinations that ServiceEntries open outside the mesh: one for each port of each
+// host and address. An entry is such a ServiceEntry, and to open a host means to let clients connect to it. A finding
+// says that an entry does not get what it asks for, and a note only explains what it does.
 
 // egressDeriver keeps the egressPlan of one cluster up to date.
 type egressDeriver struct {

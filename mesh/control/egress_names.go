@@ -14,8 +14,8 @@ import (
 	"github.com/chancery-project/chancery/mesh/registry"
 )
 
-// This file derives the names that follow from an entry's hosts: those below a wildcard that need settings of their own,
-// and those of ExternalName Services.
+// This file derives the names that follow from an entry's hosts: those below a wildcard that need settings of their
+// own, and those of ExternalName Services.
 
 // entryHost is a name that an entry opens, with the entry's subjectAltNames.
 type entryHost struct {
@@ -97,7 +97,8 @@ func (b *egressBuilder) narrowWildcards() {
 	}
 }
 
-// openExternalNames lets the clients of each ExternalName Service's namespace reach an open host by the Service's names.
+// openExternalNames lets the clients of each ExternalName Service's namespace reach an open host by the Service's
+// names.
 func (b *egressBuilder) openExternalNames(services []*registry.Object) {
 	withTLS := map[string]bool{} // by NAMESPACE/HOST
 	for _, d := range b.demands {

@@ -164,7 +164,7 @@ func (r *plaintextRefuser) refuse(by *registry.Object, t dialedHost) {
 	}
 }
 
-// isOpen reports whether the target's clients already get a destination that applies its rules.
+// isOpen reports whether the host's clients already get a destination that applies its rules.
 func (r *plaintextRefuser) isOpen(t dialedHost, port uint16) bool {
 	closed := func(host string) bool {
 		d := r.openedFor(opening{t.scope, host, port})

@@ -27,10 +27,10 @@ type kumaDeriver struct {
 	unsynced int                       // how many clusters had not synced then; owned by derive
 }
 
-// ready reports whether the cluster has the objects that it inherits from other clusters: either all clusters have
-// synced, or the wait for them is over and their objects were restored from GoodFile. Isolated clusters need no
+// hasInherited reports whether the cluster has the objects that it inherits from other clusters: either all clusters
+// have synced, or the wait for them is over and their objects were restored from GoodFile. Isolated clusters need no
 // restored objects.
-func (k *kumaDeriver) ready() bool {
+func (k *kumaDeriver) hasInherited() bool {
 	if k.watch == nil || k.objects.allClusters.Synced() {
 		return true
 	}

@@ -91,7 +91,8 @@ func (c *clusterObjects) sharesNetwork(cluster string) bool {
 	return local || (!c.settings.config.Ztunnel.SingleCluster && networks[cluster] == networks[c.cluster])
 }
 
-// podsBehind returns the pods on this cluster's network that use a waypoint. ztunnel may choose it in any of its clusters.
+// podsBehind returns the pods on this cluster's network that use a waypoint. ztunnel may choose it in any of its
+// clusters.
 func (c *clusterObjects) podsBehind(gateway registry.Name) (pods []*registry.Object) {
 	for _, cluster := range c.allClusters.Clusters() {
 		if !c.sharesNetwork(cluster) || !c.servesPods(cluster, gateway) {
@@ -120,8 +121,8 @@ func (c *clusterObjects) ownerOnNetwork(a netip.Addr) (best registry.Key) {
 	return best
 }
 
-// backendsOf returns the pods and ports behind a Service, or behind all of its namespace if the name is empty. It leaves
-// out a Service with a waypoint in another namespace, which only Istio can configure. A name with
+// backendsOf returns the pods and ports behind a Service, or behind all of its namespace if the name is empty. It
+// leaves out a Service with a waypoint in another namespace, which only Istio can configure. A name with
 // mesh.PodsPrefix stands for the pods that use a waypoint, with port 0.
 func (c *clusterObjects) backendsOf(cluster string, service registry.Name) (all []registry.Backend) {
 	key := registry.Key{Cluster: cluster, Kind: registry.Services, Name: service}

@@ -70,7 +70,7 @@ func newPublisher(objects *clusterObjects, env Env, start *startup, entriesChang
 
 // synced reports whether every input has been read. Partial data would remove endpoints, or downgrade connections.
 func (p *publisher) synced() bool {
-	return p.objects.registry.Synced() && p.naming.Synced() && p.kuma.ready() &&
+	return p.objects.registry.Synced() && p.naming.Synced() && p.kuma.hasInherited() &&
 		(p.policies == nil || p.policies.Known(p.objects.cluster))
 }
 
@@ -122,8 +122,8 @@ func (p *publisher) run(ctx context.Context) error {
 // faultPause is the time between a failed pass and its next attempt.
 const faultPause = 10 * time.Second
 
-// retryPass repeats a pass until it succeeds or ctx is canceled. A fault must not end the server, and so issuance: every
-// replica would meet it again at each start. Agents keep the last destinations meanwhile.
+// retryPass repeats a pass until it succeeds or ctx is canceled. A fault must not end the server, and so issuance:
+// every replica would meet it again at each start. Agents keep the last destinations meanwhile.
 func (p *publisher) retryPass(ctx context.Context, changes registry.Changes, all bool) {
 	for err := p.pass(changes, all); err != nil; err = p.pass(changes, true) {
 		firstLine, _, _ := strings.Cut(err.Error(), "\n")

@@ -101,9 +101,9 @@ func (ps *Publishers) MachineEntries() meshsync.MachineEntries {
 	return ps.entryInAnyCluster
 }
 
-// entryInAnyCluster looks up a machine's WorkloadEntry, as meshsync.MachineEntries does. The mesh-wide index answers once
-// all clusters have synced. If some have not when the wait is over, an entry in any synced cluster is used. A missing
-// entry then yields nil, for unknown, because it may be in another cluster.
+// entryInAnyCluster looks up a machine's WorkloadEntry, as meshsync.MachineEntries does. The mesh-wide index answers
+// once all clusters have synced. If some have not when the wait is over, an entry in any synced cluster is used. A
+// missing entry then yields nil, for unknown, because it may be in another cluster.
 func (ps *Publishers) entryInAnyCluster(machine, namespace, account string) (*meshsync.MachineEntry, <-chan struct{}) {
 	entry, changed := ps.meshWide.entries.ofMachine(machine, namespace, account)
 	if entry != nil || ps.startup.waiting() {

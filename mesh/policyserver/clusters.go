@@ -45,7 +45,7 @@ func newClusterReader(
 		read: map[string]bool{}, relisted: map[string]bool{}, routesChanged: make(chan struct{}, 1),
 	}
 	r.Reader, err = watch.New(watch.Config{
-		View: api, Source: r.source, Logger: logger.With("cluster", c.name),
+		API: api, Source: r.source, Logger: logger.With("cluster", c.name),
 		Options: istioOptions(parser), Kinds: linkerdKinds(parser.Linkerd), Sink: r,
 	})
 	if err != nil {
@@ -110,7 +110,7 @@ func (r *clusterReader) Advance(kind, version string, listed bool, apply func())
 	r.revisions.Advance(r.name, kind, version, listed, apply)
 }
 
-// Replace replaces all objects of a kind, and marks the cluster as ready once every kind has been listed.
+// Replace replaces all objects of a kind, and marks the cluster as synced once every kind has been listed.
 func (r *clusterReader) Replace(kind string, all []watch.Read) {
 	r.intake.Replace(r.source, kind, all)
 	r.mu.Lock()

@@ -59,7 +59,8 @@ func (a *Admin) ExportPolicies(
 	if q := req.GetQuery(); q == nil {
 		pods = slices.Collect(withPods(slices.Values(a.attachers.Workloads())))
 	} else if q.WantCoverage {
-		resp.Summary = workloadlist.CoverWorkloads(withPods(a.attachers.AllWorkloads()), resp.Objects, a.attachers.Preview, noticesOf)
+		all := withPods(a.attachers.AllWorkloads())
+		resp.Summary = workloadlist.CoverWorkloads(all, resp.Objects, a.attachers.Preview, noticesOf)
 	} else {
 		pods, resp.Summary, err = workloadlist.SelectWorkloads(q, withPods(a.attachers.AllWorkloads()), resp.Objects)
 		if err != nil {

@@ -155,7 +155,9 @@ func Older(reports []meshsync.PolicyReport) (n uint32, some []string) {
 }
 
 // summarize counts the workloads for which describe returns a message, and returns the first few messages.
-func summarize(reports []meshsync.PolicyReport, describe func(*meshsync.PolicyReport) string) (n uint32, some []string) {
+func summarize(
+	reports []meshsync.PolicyReport, describe func(*meshsync.PolicyReport) string,
+) (n uint32, some []string) {
 	messages := map[string]string{}
 	for i := range reports {
 		r := &reports[i]

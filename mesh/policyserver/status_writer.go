@@ -108,15 +108,16 @@ func (w *statusWriter) fingerprint() string {
 		}
 		rejected += len(r.Rejections)
 	}
-	return fmt.Sprint(w.reader.changes.Load(), statuses.intake.Version(), statuses.attachers.Generation(), len(all), acknowledged,
-		rejected, statuses.coverage.current().digest())
+	return fmt.Sprint(w.reader.changes.Load(), statuses.intake.Version(), statuses.attachers.Generation(),
+		len(all), acknowledged, rejected, statuses.coverage.current().digest())
 }
 
 // outcomes returns the statuses to write to the cluster's objects.
 func (w *statusWriter) outcomes() (all []watch.Outcome) {
 	statuses := w.statuses
 	rollouts := statuses.rollouts(statuses.reports.all())(w.reader.source)
-	for _, s := range statuses.coverage.cover(append(statuses.keptIn(w.reader.name), statuses.intake.refusedStatuses()...)) {
+	keptAndRefused := append(statuses.keptIn(w.reader.name), statuses.intake.refusedStatuses()...)
+	for _, s := range statuses.coverage.cover(keptAndRefused) {
 		isIstio := s.Ref.Group == ""
 		writable := (isIstio && w.reader.status) || (!isIstio && w.reader.linkerdStatus)
 		if s.Source != w.reader.source || !writable {

@@ -40,8 +40,8 @@ type Attachers struct {
 	all     *attach.Attacher            // the attacher with the objects of all sources
 	own     map[string]*attach.Attacher // by cluster; empty unless there are several
 	sources map[string]Source
-	// feeds has the attachers that each source's objects go to. The entry "" lists every attacher, and serves the sources that
-	// have no entry.
+	// feeds has the attachers that each source's objects go to. The entry "" lists every attacher, and serves the
+	// sources that have no entry.
 	feeds    map[string][]*attach.Attacher
 	isolated bool
 	peers    notify.Signal

@@ -152,8 +152,8 @@ func (v *Attachers) Statuses(known []policy.Workload) (all []policy.Status) {
 	return all
 }
 
-// StatusesOf returns the statuses of one cluster's objects. For a cluster without an attacher of its own, it returns those
-// of all objects.
+// StatusesOf returns the statuses of one cluster's objects. For a cluster without an attacher of its own, it returns
+// those of all objects.
 func (v *Attachers) StatusesOf(cluster string, known []policy.Workload) (all []policy.Status) {
 	own := v.own[cluster]
 	if own == nil {

@@ -17,7 +17,8 @@ type Subscription interface {
 	Close()
 }
 
-// Share keeps a workload's set up to date until Close, like attach.Attacher.Share. Workload.Cluster selects the attacher.
+// Share keeps a workload's set up to date until Close, like attach.Attacher.Share. Workload.Cluster selects the
+// attacher.
 func (v *Attachers) Share(w policy.Workload) Subscription {
 	if len(v.own) == 0 {
 		return v.all.Share(w)
@@ -41,8 +42,8 @@ func (v *Attachers) Share(w policy.Workload) Subscription {
 type subscription struct {
 	attachers    *Attachers
 	workload policy.Workload
-	// own follows the attacher of the workload's cluster, and is nil if it has none. all follows the attacher of all clusters,
-	// and is nil if own is set and the clusters are isolated.
+	// own follows the attacher of the workload's cluster, and is nil if it has none. all follows the attacher of all
+	// clusters, and is nil if own is set and the clusters are isolated.
 	own, all *attach.Subscription
 	changed  notify.Signal
 	onChange atomic.Pointer[func()]

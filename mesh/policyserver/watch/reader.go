@@ -54,7 +54,7 @@ type Sink interface {
 
 // Config names the cluster to watch.
 type Config struct {
-	View *kube.API
+	API *kube.API
 	// Source is the prefix of each object's Source, such as "cluster east".
 	Source  string
 	Options istio.Options
@@ -82,7 +82,7 @@ func New(c Config) (*Reader, error) {
 	for _, k := range slices.Concat(istioKinds, c.Kinds) {
 		f := &feed{r: r, kind: k, log: c.Logger.With("resource", k.resourceName()), known: map[policy.Ref]*entry{}}
 		f.watch = kube.KindWatch{OnAbsent: f.miss, WrapRun: f.follow, Hint: f.hint, Logger: f.log}
-		c.View.WatchKind(kube.JSONKind[object](k.Group, k.Kind, k.Resource, k.Versions...), &f.watch, f.newWatch)
+		c.API.WatchKind(kube.JSONKind[object](k.Group, k.Kind, k.Resource, k.Versions...), &f.watch, f.newWatch)
 		if len(k.Versions) == 0 {
 			return nil, fmt.Errorf("kind %s has no versions", k.Name())
 		}

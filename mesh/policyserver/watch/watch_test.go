@@ -109,7 +109,7 @@ func (b *bench) follow(cfg *rest.Config) {
 		b.t.Fatal(err)
 	}
 	b.reader, err = New(Config{
-		View: view, Source: "cluster east", Logger: slog.New(slog.NewTextHandler(b.log, nil)), StatusesPerSecond: 1000,
+		API: view, Source: "cluster east", Logger: slog.New(slog.NewTextHandler(b.log, nil)), StatusesPerSecond: 1000,
 		Sink: b,
 	})
 	if err != nil {

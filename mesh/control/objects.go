@@ -18,7 +18,7 @@ type clusterObjects struct {
 	// cluster is the one whose proxies get the destinations. It is empty if those of several clusters do, or if none
 	// is watched.
 	cluster string
-	// registry has the objects of that cluster and of the files, or all objects if cluster is empty.
+	// registry has the objects of that cluster and of the files, or all objects for the mesh-wide table.
 	registry *registry.Registry
 	// allClusters has all objects.
 	allClusters *registry.Registry

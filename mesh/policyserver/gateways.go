@@ -21,7 +21,7 @@ type edgeProxy struct {
 }
 
 // newEdgeProxy describes the Envoy of the workload that has a set. servicePorts returns the non-HTTP ports that a pod's
-// Services declare. If it is nil, the proxy is taken to see HTTP on all ports.
+// Services declare. It is nil if Services are not watched.
 func newEdgeProxy(
 	cluster string, set *policy.Set, servicePorts func(cluster, namespace, pod string) map[uint16]policy.Protocol,
 ) *edgeProxy {
@@ -32,10 +32,12 @@ func newEdgeProxy(
 		acceptsPlaintext: slices.ContainsFunc(modes, func(m policy.Mode) bool { return m != policy.Strict }),
 		nonHTTPPorts:     map[uint16]policy.Protocol{},
 	}
-	if !e.labels.Gateway || servicePorts == nil {
+	if !e.labels.Gateway {
 		return e
 	}
-	maps.Copy(e.nonHTTPPorts, servicePorts(cluster, w.Namespace, w.Name))
+	if servicePorts != nil {
+		maps.Copy(e.nonHTTPPorts, servicePorts(cluster, w.Namespace, w.Name))
+	}
 	for _, p := range set.Ports { // Linkerd's Servers take precedence
 		if p.Protocol == policy.ProtocolTLS || p.Protocol == policy.ProtocolOpaque {
 			e.nonHTTPPorts[p.Port] = p.Protocol

@@ -64,12 +64,12 @@ func TestKeep(t *testing.T) {
 	must(err)
 	file := filepath.Join(t.TempDir(), "kubeconfig")
 	must(s.WriteKubeconfig(file, &clientcmdapi.AuthInfo{Token: token}))
-	view, err := kube.Connect(file)
+	api, err := kube.Connect(file)
 	must(err)
 
 	var o admissionv1.ValidatingWebhookConfiguration
 	shipped(t, "webhook.yaml", 1, &o)
-	b := newBundle(view, o.Name)
+	b := newBundle(api, o.Name)
 	roots := s.CAFile // any certificate
 	pem, err := os.ReadFile(roots)
 	must(err)

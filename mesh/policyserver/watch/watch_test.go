@@ -104,12 +104,12 @@ func (b *bench) follow(cfg *rest.Config) {
 	if err != nil {
 		b.t.Fatal(err)
 	}
-	view, err := kube.NewAPI(cfg, client)
+	api, err := kube.NewAPI(cfg, client)
 	if err != nil {
 		b.t.Fatal(err)
 	}
 	b.reader, err = New(Config{
-		API: view, Source: "cluster east", Logger: slog.New(slog.NewTextHandler(b.log, nil)), StatusesPerSecond: 1000,
+		API: api, Source: "cluster east", Logger: slog.New(slog.NewTextHandler(b.log, nil)), StatusesPerSecond: 1000,
 		Sink: b,
 	})
 	if err != nil {

@@ -15,18 +15,17 @@ import (
 // the socket and the metrics endpoint.
 type Embedded struct{ parts *assembly }
 
-// Embed opens an agent for a config with Identity and Labels. The credentials replace the contents of ServerRoots and
-// TokenFile. The caller must call Serve, and keep other processes away from the agent's files.
+// Embed opens an agent for a config with Identity. The credentials replace the contents of ServerRoots and TokenFile.
+// The caller must call Serve, and keep other processes away from the agent's files.
 func Embed(c Config, credentials Credentials, reg prometheus.Registerer, logger *slog.Logger) (*Embedded, error) {
 	s, err := FromConfig(c)
 	if err != nil {
 		return nil, err
 	}
-	if s.rules == nil {
-		return nil, errors.New("an embedded agent needs an identity and labels")
+	if s.id.IsZero() {
+		return nil, errors.New("an embedded agent needs an identity")
 	}
-	s.rules.Name = s.rules.ServiceAccount // the host's name would not tell its agents apart
-	parts, err := s.assemble(credentials, reg, logger)
+	parts, err := assemble(Host{Settings: s, Embedded: true, Metrics: reg, Logger: logger}, credentials)
 	if err != nil {
 		return nil, err
 	}

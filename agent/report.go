@@ -23,25 +23,27 @@ const (
 	maxReportedIdentities = 100
 	maxReportedConsumers  = 16
 	maxReportedSVIDs      = 8
-	maxReportedNames      = 3 // of rejected resources, and of unknown ones
-	maxReportedName       = 200
-	maxReportedText       = 500
+
+	// MaxReportedNames limits a list of rejected resources, or of unknown ones.
+	MaxReportedNames = 3
+	// MaxReportedName limits the bytes of a name.
+	MaxReportedName = 200
+	// MaxReportedText limits the bytes of a message.
+	MaxReportedText = 500
 )
 
 // report answers a server's query about a workload, for `chancery why`. It returns an encoded
-// adminv1.AgentReport, or nil. The report holds no key and no token. a may be nil.
+// adminv1.AgentReport, or nil. The report holds no key and no token.
 func (a *assembly) report(podUID string) []byte {
-	if a == nil {
-		return nil
-	}
 	out := &adminv1.AgentReport{Time: timestamppb.Now()}
 	if _, isNode := a.mode.(*node); !isNode {
 		podUID = ""
 	}
 	a.mode.describe(podUID, out)
+	a.extensions.describe(podUID, out)
 	out.Refusals = a.refusals.list(podUID)
 	all := a.table.Consumers(podUID)
-	streams := a.server.Streams()
+	streams := a.server.Streams.Status()
 	slices.SortFunc(all, func(a, b consumers.Consumer) int {
 		return cmp.Or(urgency(b)-urgency(a), strings.Compare(a.Name, b.Name))
 	})
@@ -68,7 +70,7 @@ func urgency(c consumers.Consumer) int {
 // describeConsumer returns a consumer's latest SVIDs, its rejections, and the unknown names that its streams request.
 func describeConsumer(c consumers.Consumer, streams []sds.StreamStatus) *adminv1.AgentConsumer {
 	out := &adminv1.AgentConsumer{
-		Name: text.Clip(c.Name, maxReportedName), Connected: c.Connected, HasRoots: c.HasRoots,
+		Name: text.Clip(c.Name, MaxReportedName), Connected: c.Connected, HasRoots: c.HasRoots,
 		BundleGeneration: c.Generation, WorkloadApi: c.API == sds.APIX509SVID || c.API == sds.APIX509Bundles,
 	}
 	for _, s := range c.SVIDs[max(0, len(c.SVIDs)-maxReportedSVIDs):] {
@@ -77,9 +79,9 @@ func describeConsumer(c consumers.Consumer, streams []sds.StreamStatus) *adminv1
 			Serial: serial, Issuer: s.Issuer, NotAfter: timestamppb.New(s.NotAfter), Acknowledged: s.Acknowledged,
 		})
 	}
-	for _, x := range c.Rejections[:min(len(c.Rejections), maxReportedNames)] {
+	for _, x := range c.Rejections[:min(len(c.Rejections), MaxReportedNames)] {
 		out.Rejections = append(out.Rejections, &adminv1.ProxyRejection{
-			Resource: text.Clip(x.Resource, maxReportedName), Message: text.Clip(x.Message, maxReportedText),
+			Resource: text.Clip(x.Resource, MaxReportedName), Message: text.Clip(x.Message, MaxReportedText),
 		})
 	}
 	for _, st := range streams {
@@ -87,8 +89,8 @@ func describeConsumer(c consumers.Consumer, streams []sds.StreamStatus) *adminv1
 			continue
 		}
 		for _, r := range st.Resources {
-			if r.Unknown && len(out.UnknownNames) < maxReportedNames {
-				out.UnknownNames = append(out.UnknownNames, text.Clip(r.Name, maxReportedName))
+			if r.Unknown && len(out.UnknownNames) < MaxReportedNames {
+				out.UnknownNames = append(out.UnknownNames, text.Clip(r.Name, MaxReportedName))
 			}
 		}
 	}
@@ -99,7 +101,7 @@ func describeConsumer(c consumers.Consumer, streams []sds.StreamStatus) *adminv1
 func (k *IdentityManager) observe(err error) {
 	message := ""
 	if err != nil {
-		message = text.Shorten(err.Error(), maxReportedText)
+		message = text.Shorten(err.Error(), MaxReportedText)
 	}
 	k.lastError.Store(message)
 	refused, _ := errors.AsType[*client.Refused](err)
@@ -121,7 +123,7 @@ func (k *IdentityManager) refusalReason() string {
 }
 
 func (k *IdentityManager) describe(name string) *adminv1.AgentIdentity {
-	out := &adminv1.AgentIdentity{Name: text.Clip(name, maxReportedName)}
+	out := &adminv1.AgentIdentity{Name: text.Clip(name, MaxReportedName)}
 	out.Error, _ = k.lastError.Load().(string)
 	if id, _ := k.Current(); id != nil {
 		out.BundleGeneration = id.Bundle.Generation()
@@ -133,67 +135,8 @@ func (k *IdentityManager) describe(name string) *adminv1.AgentIdentity {
 	return out
 }
 
-func (r *Rules) describe() *adminv1.AgentPolicies {
-	asked, _ := r.Table.Subscriptions()
-	s := r.Table.Status()
-	w := asked[0]
-	out := &adminv1.AgentPolicies{
-		Known: s.Set != nil, Confirmed: s.FromCurrentServer, Proxies: w.GetConsumers(), Acknowledged: w.GetAcknowledged(),
-	}
-	if s.Set != nil {
-		out.Generation = s.Set.Generation
-	}
-	for _, x := range w.GetRejections() {
-		out.Rejections = append(out.Rejections, &adminv1.ProxyRejection{
-			Resource: x.GetResource(), Message: x.GetWhy(), By: x.GetConsumer(),
-		})
-	}
-	return out
-}
-
-func (s *sidecar) describe(_ string, out *adminv1.AgentReport) {
-	out.Identities = append(out.Identities, s.manager.describe(""))
-	if r := s.policies.rules; r != nil {
-		out.Policies = r.describe()
-	}
-}
-
-func (n *node) describe(podUID string, out *adminv1.AgentReport) {
-	out.ListError = n.listError()
-	n.mu.Lock()
-	p := n.pods[podUID]
-	n.mu.Unlock()
-	if p == nil {
-		return
-	}
-	out.Identities = append(out.Identities, p.describe(""))
-	p.registered.mu.Lock()
-	for _, x := range p.registered.all {
-		if x.registeredSVID != nil {
-			out.Registered = append(out.Registered, x.describe(x.Path))
-		}
-	}
-	p.registered.mu.Unlock()
-	if r := n.policies.get(podUID); r != nil {
-		out.Policies = r.describe()
-	}
-}
-
-func (m *machine) describe(_ string, out *adminv1.AgentReport) {
-	out.ListError = m.listError()
-	out.Policies = m.policies.describe()
-	all := m.members()
-	for _, r := range all[:min(len(all), maxReportedIdentities)] {
-		out.Identities = append(out.Identities, r.describe(r.name))
-	}
-	out.Omitted = uint32(len(all) - len(out.Identities))
-}
-
-func (p *pool) listError() string {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.listErr == nil {
-		return ""
-	}
-	return text.Shorten(p.listErr.Error(), maxReportedText)
+// misannotated reports whether the last request was refused because of the pod's own annotation. That is a mistake of
+// the pod's team, and no failure of the agent.
+func (k *IdentityManager) misannotated() bool {
+	return k.requester.registration == "" && k.refusalReason() == "CHOICE_INVALID"
 }

@@ -10,26 +10,26 @@ import (
 // the store, because its root may have been retired meanwhile. A query begun before it resumed is not enough, but a
 // failed one after that is.
 func TestD4WokenReplicaAsksFirst(t *testing.T) {
-	w := newWorld(t)
+	w := newSharedStore(t)
 	s := &hung{Store: w.store}
 	w.store = s
 	a := w.open(w.config("a"))
 	b := w.open(w.config("b"))
 	sleep := func() (woken time.Time) {
 		t.Helper()
-		a.lastRun.Store(time.Now().Add(-doze - time.Second).UnixNano())
+		a.suspension.lastRun.Store(time.Now().Add(-doze - time.Second).UnixNano())
 		if err := a.MaySign(); !errors.Is(err, ErrWoken) {
 			t.Errorf("before anybody has noticed: %v", err)
 		}
 		woken = time.Now()
-		a.pulse(woken)
-		a.pulse(woken.Add(time.Second))
+		a.suspension.pulse(woken)
+		a.suspension.pulse(woken.Add(time.Second))
 		if err := a.MaySign(); !errors.Is(err, ErrWoken) {
 			t.Errorf("awake, and it has not asked: %v", err)
 		}
 		return woken
 	}
-	a.pulse(time.Now())
+	a.suspension.pulse(time.Now())
 	if err := a.MaySign(); err != nil {
 		t.Fatal(err)
 	}

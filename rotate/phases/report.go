@@ -12,14 +12,9 @@ import (
 
 // CAs under one root each run their own rotation, and tell each other how far their own gates have come.
 
-// peerGates wait for the CAs that a report is sent to. The report leaves them out, or each side would wait for the other.
+// peerGates wait for the CAs that a report is sent to. The report leaves them out, or each side would wait for the
+// other.
 var peerGates = []string{GateParent, GateSiblings}
-
-// phaseOrder lists the phases in their order.
-var phaseOrder = []document.Phase{
-	document.PhasePrepare, document.PhaseDistribute, document.PhaseIssue, document.PhaseActivate,
-	document.PhaseReissue, document.PhaseRetire,
-}
 
 // ReportOf returns the parts of a CA's report that follow from its document and evidence.
 func ReportOf(d *document.Document, td trust.Domain, e Evidence, now time.Time) document.Report {
@@ -43,38 +38,38 @@ func ReportOf(d *document.Document, td trust.Domain, e Evidence, now time.Time) 
 			out.Applied = p.Revision
 		}
 	}
-	if v := newView(d, td, e, now); v != nil && v.r.Kind == document.KindRoot {
-		out.Progress = v.progress()
+	if in := newPhaseInput(d, td, e, now); in != nil && in.rotation.Kind == document.KindRoot {
+		out.Progress = progressOf(in)
 	}
 	return out
 }
 
 // LaggingReplicas names the live replicas that have not acknowledged a document version.
 func LaggingReplicas(d *document.Document, records []statusrecord.Record, version uint64) (names []string) {
-	v := &view{d: d, e: Evidence{StatusRecords: records}}
 	for _, l := range d.Live() {
-		if n := v.record(l.Replica); n == nil || n.Acknowledged < version {
+		if n := recordOf(records, l.Replica); n == nil || n.Acknowledged < version {
 			names = append(names, l.Replica)
 		}
 	}
 	return names
 }
 
-// progress describes the rotation for another CA: its phase, and what its own gates wait for.
-func (v *view) progress() *document.Progress {
-	p := &document.Progress{ToRoot: v.r.ToRoot, Phase: v.r.Phase}
-	if failure := v.r.PausedFor(); failure != "" {
+// progressOf describes the rotation for another CA: its phase, and what its own gates wait for.
+func progressOf(in *phaseInput) *document.Progress {
+	r := in.rotation
+	p := &document.Progress{ToRoot: r.ToRoot, Phase: r.Phase}
+	if failure := r.PausedFor(); failure != "" {
 		p.Waiting = []string{fmt.Sprintf("its rotation: %sit has paused there, because %s", statusrecord.NeedsAction,
 			failure)}
-	} else if v.r.Paused != nil {
-		p.Waiting = []string{fmt.Sprintf("its rotation: %sit was paused there by %s", statusrecord.NeedsAction, v.r.PausedBy)}
+	} else if r.Paused != nil {
+		p.Waiting = []string{fmt.Sprintf("its rotation: %sit was paused there by %s", statusrecord.NeedsAction, r.PausedBy)}
 	}
-	gates := slices.DeleteFunc(v.gates(), func(g Gate) bool { return g.Passed || slices.Contains(peerGates, g.Name) })
+	gates := slices.DeleteFunc(gatesOf(in), func(g Gate) bool { return g.Passed || slices.Contains(peerGates, g.Name) })
 	for _, g := range gates {
 		p.Waiting = append(p.Waiting, g.reported()...)
 		p.Responding = p.Responding || g.Name == GateSuccessor
 	}
-	p.Responding = p.Responding || (len(gates) > 0 && v.responding(gates))
+	p.Responding = p.Responding || (len(gates) > 0 && newDeadlineRule(in).responding(gates))
 	return p
 }
 
@@ -86,59 +81,16 @@ func (g Gate) reported() []string {
 	return g.Waiting
 }
 
-// Outstanding returns what another CA lacks to complete a phase of a rotation to the root with the ID to, or nil if it
-// has completed the phase. leaving are the roots that the rotation removes. The report may be nil.
-func Outstanding(r *document.Report, to string, leaving []string, phase document.Phase) []string {
-	if r == nil {
-		return []string{"its server: has not reported yet"}
-	}
-	why := ""
-	if r.Failure != "" {
-		why = "; " + r.Failure
-	}
-	p := r.Progress
-	switch {
-	case p == nil && r.Signing != to:
-		return []string{fmt.Sprintf("its server: has not started to rotate to root %s%s", to, why)}
-	case p != nil && p.ToRoot != to:
-		return append([]string{fmt.Sprintf("its server: is still rotating to root %s%s", p.ToRoot, why)}, p.Waiting...)
-	case p != nil && slices.Index(phaseOrder, p.Phase) < slices.Index(phaseOrder, phase):
-		return append([]string{fmt.Sprintf("its rotation: is still in phase %s", p.Phase)}, p.Waiting...)
-	case p != nil && p.Phase == phase && len(p.Waiting) > 0:
-		return p.Waiting
-	}
-	for _, root := range leaving {
-		if phase == document.PhaseRetire && slices.Contains(r.Roots, root) {
-			return []string{fmt.Sprintf("its server: still trusts root %s", root)}
-		}
-	}
-	return nil
-}
-
-// GateSiblings extends both invariants to the other CAs under the same roots. In distribute, their consumers must have
-// the successor's root and CRL. In reissue, they must have no certificates under the old root.
-const GateSiblings = "siblings"
-
-// siblings returns GateSiblings, which Evidence.Siblings computes.
-func (v *view) siblings() Gate {
-	if v.e.Siblings == nil {
-		return Gate{}
-	}
-	g, responding := v.e.Siblings(v.s, v.now)
-	g.responding = responding
-	return g
-}
-
 // ReportForSiblings is ReportOf with only the gates that are about consumers. Siblings need not move in step, and one
 // that has no issuer under the new root yet, or is paused, can still trust that root.
 func ReportForSiblings(d *document.Document, td trust.Domain, e Evidence, now time.Time) document.Report {
 	e.Siblings = nil
 	out := ReportOf(d, td, e, now)
 	if out.Progress != nil {
-		v := newView(d, td, e, now)
+		in := newPhaseInput(d, td, e, now)
 		out.Progress.Waiting = nil
-		for _, g := range v.gates() {
-			awaitsIssuer := g.Name == GateSuccessor && v.r.Phase == document.PhaseDistribute
+		for _, g := range gatesOf(in) {
+			awaitsIssuer := g.Name == GateSuccessor && in.rotation.Phase == document.PhaseDistribute
 			if g.Passed || g.Name == GateParent || g.Name == GateFiles || awaitsIssuer {
 				continue
 			}

@@ -3,7 +3,6 @@ package phases
 import (
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
@@ -25,23 +24,6 @@ func WhyNoUndo(r *document.Rotation, keep time.Duration) string {
 		return "rotation.undoFor is 0s"
 	}
 	return ""
-}
-
-// keepForUndo copies the old root and its issuers to the state's Undo, just before they are removed. A rollback leaves
-// an earlier rotation's undo as it was.
-func (v *view) keepForUndo(s *document.DomainState) {
-	r := s.Rotation
-	switch u := s.Undo; {
-	case !r.Back || r.Migration != nil:
-		s.Undo = nil
-	case u != nil && u.Root == r.FromRoot: // an undo is rolled back; a later one needs the CRLs of what it has signed
-		s.KeepForUndo(u.Until)
-		s.Undo.Rotation = u.Rotation
-	}
-	tainted := slices.ContainsFunc(s.Authorities, func(a document.Authority) bool { return a.Tainted != nil })
-	if WhyNoUndo(r, v.e.UndoFor) == "" && !tainted {
-		s.KeepForUndo(v.now.Add(v.e.UndoFor))
-	}
 }
 
 // Undoable returns the kept root that a rotation could return to now, or an error that says why there is none.
@@ -66,24 +48,6 @@ func Undoable(d *document.Document, td trust.Domain, now time.Time) (*document.U
 		}
 	}
 	return u, nil
-}
-
-// Undo starts a rotation, with the given ID, back to the root that the last one removed. It does not wait for that
-// rotation's last phase, nor for an issuer rotation, because it replaces the issuer anyway.
-func Undo(d *document.Document, td trust.Domain, actor, id string, now time.Time) error {
-	if err := checkActor(actor); err != nil {
-		return err
-	}
-	if _, err := Undoable(d, td, now); err != nil {
-		return err
-	}
-	s := d.Of(td)
-	if r := s.Rotation; r != nil && !r.HasSigned() {
-		dropSuccessor(s)
-		s.EndRotation(document.OutcomeAborted, now)
-	}
-	s.EndRotation(document.OutcomeDone, now)
-	return begin(d, td, Request{Kind: document.KindRoot, Reason: document.ReasonUndo, Actor: actor, ID: id}, now)
 }
 
 // Commit drops the root that the last rotation kept, with its keys.

@@ -79,3 +79,13 @@ func TestGapsAtAGateway(t *testing.T) {
 		})
 	}
 }
+
+func TestAGatewayHasTheOpaquePortsOfItsServersWithoutServices(t *testing.T) {
+	set := &policy.Set{
+		Workload: policy.Workload{Labels: map[string]string{gateway.NameLabel: "g"}},
+		Ports:    []policy.PortPolicy{{Port: 8443, Protocol: policy.ProtocolTLS}},
+	}
+	if why := newEdgeProxy("c", set, nil).whyTokensAreUnchecked(); !strings.Contains(why, "port 8443") {
+		t.Errorf("got %q", why)
+	}
+}

@@ -38,16 +38,7 @@ func newMoving(t *testing.T, changes ...func(*endpoint, *csr.Config)) *moving {
 		authority: catest.New(t).Open("a").Lead().Authority,
 		ledger:    evidence.New(evidence.Config{Lifetime: ca.DefaultTTL, MaxLifetime: ca.DefaultMaxTTL, Lineage: td}),
 	}
-<<<<<<< HEAD
 	m.endpoint = newEndpoint(t, withPods, func(w *endpoint, c *csr.Config) {
-=======
-	must(authority.Init(t.Context(), c, "test"))
-	m := &moving{authority: must(authority.Open(t.Context(), c)), ledger: evidence.New(evidence.Config{Lifetime: ca.DefaultTTL, MaxLifetime: ca.DefaultMaxTTL, Lineage: td})}
-	if !m.authority.Election.TakeLease(t.Context()) {
-		t.Fatal("it does not drive")
-	}
-	m.world = newWorld(t, withPods, func(w *world, c *csr.Config) {
->>>>>>> main
 		c.Authority = m.authority.Signing
 		c.Aliases = []trust.Domain{must(trust.ParseDomain("legacy.example"))}
 		c.Agents = hub.New(hub.Config{Ledger: m.ledger})

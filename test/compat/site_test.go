@@ -53,8 +53,9 @@ type site struct {
 
 // emptySite returns a site without files and without a binary.
 func emptySite(t *testing.T) site {
+	dir := installation.TempDir(t, "compat") // a recorded site is restored to its path only with this prefix
 	return site{
-		T: t, Installation: installation.Installation{Dir: installation.TempDir(t)}, listen: process.FreeAddr(t),
+		T: t, Installation: installation.Installation{Dir: dir}, listen: process.FreeAddr(t),
 		metrics: map[string]string{}, inputs: map[string]bool{},
 	}
 }

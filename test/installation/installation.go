@@ -37,13 +37,13 @@ type Installation struct {
 func New(t testing.TB) Installation {
 	t.Helper()
 	process.SkipShort(t)
-	return Installation{Dir: TempDir(t), Binary: testenv.Binary(t)}
+	return Installation{Dir: TempDir(t, "chancery"), Binary: testenv.Binary(t)}
 }
 
 // TempDir is like t.TempDir, but short enough for the path of a socket.
-func TempDir(t testing.TB) string {
+func TempDir(t testing.TB, prefix string) string {
 	t.Helper()
-	dir, err := os.MkdirTemp("", "install")
+	dir, err := os.MkdirTemp("", prefix)
 	check(t, err)
 	t.Cleanup(func() { os.RemoveAll(dir) })
 	return dir

@@ -57,7 +57,7 @@ func New(t *testing.T) *Site {
 func (s *Site) Sibling() *Site {
 	return &Site{
 		T: s.test, test: s.test, API: s.API, Extensions: s.Extensions,
-		Installation: installation.Installation{Dir: installation.TempDir(s.test), Binary: s.Binary},
+		Installation: installation.Installation{Dir: installation.TempDir(s.test, "sibling"), Binary: s.Binary},
 		Listen:       process.FreeAddr(s.test), Metrics: process.FreeAddr(s.test),
 	}
 }

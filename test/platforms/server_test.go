@@ -71,7 +71,7 @@ func (c config) cluster() map[string]any { return c["clusters"].([]any)[0].(map[
 // startServer replaces only what a local process cannot have: the pod's addresses, files and credentials.
 func (k *releaseCluster) startServer(t *testing.T, api *apiserver.Server, c config) *chartServer {
 	s := &chartServer{Cluster: k.Cluster, listen: process.FreeAddr(t)}
-	s.Dir = installation.TempDir(t)
+	s.Dir = installation.TempDir(t, "platform")
 	token, err := k.RequestToken(t.Context(), "chancery", "chancery", authenticationv1.TokenRequestSpec{})
 	check(t, err)
 	check(t, api.WriteKubeconfig(s.Path("kubeconfig"), &clientcmdapi.AuthInfo{Token: token}))

@@ -150,7 +150,7 @@ func TestChartInstallsAgentsAloneAgainstRemoteServers(t *testing.T) {
 		t.Skip("it takes two API servers and half a minute; set CHANCERY_FULL=1")
 	}
 	p := &clusterPair{T: t, east: installation.NewCluster(t)}
-	p.west.Installation = installation.Installation{Dir: installation.TempDir(t), Binary: p.east.Binary}
+	p.west.Installation = installation.Installation{Dir: installation.TempDir(t, "west"), Binary: p.east.Binary}
 	p.west.Server = pkitest.Must(apiserver.Launch(apiserver.Config{
 		Dir: t.TempDir(), APIServer: process.Tool(t, "kube-apiserver"), Etcd: process.Tool(t, "etcd"),
 		Args: []string{"--allow-privileged", "--disable-admission-plugins=ResourceQuota"}, // it has no controllers

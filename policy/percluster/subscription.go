@@ -40,8 +40,8 @@ func (v *Attachers) Share(w policy.Workload) Subscription {
 
 // subscription combines a workload's sets on a server with several clusters.
 type subscription struct {
-	attachers    *Attachers
-	workload policy.Workload
+	attachers *Attachers
+	workload  policy.Workload
 	// own follows the attacher of the workload's cluster, and is nil if it has none. all follows the attacher of all
 	// clusters, and is nil if own is set and the clusters are isolated.
 	own, all *attach.Subscription

@@ -20,10 +20,10 @@ const newPodWait = 2 * time.Second
 // Subscription tracks the policy set of a workload that an agent describes, with the details of its pod added. It has
 // no goroutine, and the replicas of a workload share their set.
 type Subscription struct {
-	index    *Index
-	attachers    *percluster.Attachers
-	changed  notify.Signal
-	onChange atomic.Pointer[func()]
+	index     *Index
+	attachers *percluster.Attachers
+	changed   notify.Signal
+	onChange  atomic.Pointer[func()]
 
 	mu       sync.Mutex // guards the rest
 	workload policy.Workload

@@ -126,7 +126,7 @@ func TestTheParentRemembersTheTaintsOfKeysThatItNeverHad(t *testing.T) {
 func TestOnlyItsOwnRecordTaintsAClustersKey(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fleet) {
 		a := f.add("a", &Config{})
-		a.c.env.Cluster = "east"
+		a.c.leader.cluster = "east"
 		f.after(0)
 		key := a.signsWith()
 		for _, cluster := range []string{"west", "east"} {

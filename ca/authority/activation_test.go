@@ -46,7 +46,7 @@ func TestD22IssuerIsPreparedBeforeItSigns(t *testing.T) {
 	at(3*day, "", 1)
 	at(4*day, document.StatePrepared, 2)
 	prepared := k.Document().Prepared(c.Domain).ID
-	at(2*time.Minute, document.StatePrepared, 2) // its creation time is the real time, not the one passed to reconcileIssuer
+	at(2*time.Minute, document.StatePrepared, 2) // its creation time is the real time, not the one passed to Renewer.reconcile
 	if again := k.Document().Prepared(c.Domain).ID; again != prepared {
 		t.Error("another one was prepared")
 	}

@@ -461,7 +461,7 @@ func TestStoreDownAndBack(t *testing.T) {
 		began := time.Now()
 		stored := len(r.history(t, c))
 		first := a.Signing.issuer.Load()
-		// Simulating days of polling would be slow, so pass reconcileIssuer a time past half of the issuer's one-week
+		// Simulating days of polling would be slow, so pass Renewer.reconcile a time past half of the issuer's one-week
 		// lifetime.
 		time.Sleep(20 * time.Minute)
 		for _, k := range []*Manager{a, b} {

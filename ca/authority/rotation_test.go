@@ -124,7 +124,7 @@ func TestD4UnconfirmedReplicaSignsNothingThatOutlivesItsRoot(t *testing.T) {
 	})
 }
 
-// TestSuccessorsAreMadeOnceAndWait checks that MakeSuccessors is idempotent, and adds an issuer, or a root with its
+// TestSuccessorsAreMadeOnceAndWait checks that Successors.Make is idempotent, and adds an issuer, or a root with its
 // issuer, in one document change with the configured lifetimes. The prepared issuer signs only CRLs.
 func TestSuccessorsAreMadeOnceAndWait(t *testing.T) {
 	for name, st := range stores(t) {
@@ -206,7 +206,7 @@ func TestSuccessorsAreMadeOnceAndWait(t *testing.T) {
 }
 
 // TestSuccessorsFaultsAtEachStep checks that the document stays usable after each kind of fault at each step of
-// MakeSuccessors, and that a retry prepares the successors.
+// Successors.Make, and that a retry prepares the successors.
 func TestSuccessorsFaultsAtEachStep(t *testing.T) {
 	for _, kind := range []document.AuthorityKind{document.KindRoot, document.KindIssuer} {
 		one := func(t *testing.T, n int, mode durabletest.Mode) int {

@@ -46,20 +46,20 @@ func TestCutOffReplicaStopsOnceItIsBehind(t *testing.T) {
 		}
 		bIssues := func() error { return errors.Join(atB()) }
 		bRefuses := func() error {
-			if x, j := atB(); x == nil || j == nil || b.ready() == nil {
-				return fmt.Errorf("X.509: %v, JWT: %v, readiness: %v", x, j, b.ready())
+			if x, j := atB(); x == nil || j == nil || b.readiness.ready() == nil {
+				return fmt.Errorf("X.509: %v, JWT: %v, readiness: %v", x, j, b.readiness.ready())
 			}
 			return nil
 		}
 		route.Set(f)
 		time.Sleep(time.Minute)
-		version, _, mac := b.authority.HighWaterMark()
+		version, _, mac := b.state.authority.AgentMarks.Current()
 		b.distributor.Agents().ObserveHighWaterMark(t.Context(), &chanceryv1.DocumentMark{Version: version + 100, Mac: mac},
 			func() bool { return true })
 		time.Sleep(time.Minute)
 		m.Check(bIssues()) // neither the outage nor a forged mark stops it
 
-		must(a.authority.Revoker.Revoke(t.Context(), document.Revocation{
+		must(a.state.authority.Revoker.Revoke(t.Context(), document.Revocation{
 			Predicate: document.Predicate{SPIFFEID: "spiffe://cluster.local/ns/foo/sa/db"}, Time: time.Now(), Actor: "test",
 		}))
 		time.Sleep(time.Minute)
@@ -85,7 +85,7 @@ func TestCutOffReplicaStopsOnceItIsBehind(t *testing.T) {
 			t.Error("the call that brought the newer mark was served")
 		}
 		m.Publish()
-		m.Throughout(time.Now().Add(10*time.Minute), bRefuses, a.ready, m.podsWork, m.issues, m.signsJWTs)
+		m.Throughout(time.Now().Add(10*time.Minute), bRefuses, a.readiness.ready, m.podsWork, m.issues, m.signsJWTs)
 		route.Set(world.Working)
 		m.recovers(3 * time.Minute)
 		m.Check(bIssues())
@@ -96,7 +96,7 @@ func TestCutOffReplicaStopsOnceItIsBehind(t *testing.T) {
 }
 
 // behind checks the severity of the finding replica.behind at a replica. It is empty for none.
-func (m *testCA) behind(at int, want health.Severity) func() error {
+func (m *simulatedCA) behind(at int, want health.Severity) func() error {
 	return func() error {
 		return m.on(at, func() error {
 			all := health.Judge(must(status.StateOf(must(m.servers[at].report.Status("test")))))
@@ -109,9 +109,9 @@ func (m *testCA) behind(at int, want health.Severity) func() error {
 	}
 }
 
-func (m *testCA) revokeAnotherID(at int) {
+func (m *simulatedCA) revokeAnotherID(at int) {
 	id := fmt.Sprint("spiffe://cluster.local/ns/foo/sa/db", time.Now().Unix())
-	must(m.servers[at].authority.Revoker.Revoke(m.T.Context(), document.Revocation{
+	must(m.servers[at].state.authority.Revoker.Revoke(m.T.Context(), document.Revocation{
 		Predicate: document.Predicate{SPIFFEID: id}, Time: time.Now(), Actor: "test",
 	}))
 }
@@ -119,8 +119,8 @@ func (m *testCA) revokeAnotherID(at int) {
 // The follower loses its keys, so it keeps its heartbeat but acknowledges no version with a new issuer.
 func TestAReplicaIsJudgedByWhatItServes(t *testing.T) {
 	t.Parallel()
-	for name, fallBehind := range map[string]func(m *testCA, leader int){
-		"while the document changes": func(m *testCA, leader int) {
+	for name, fallBehind := range map[string]func(m *simulatedCA, leader int){
+		"while the document changes": func(m *simulatedCA, leader int) {
 			m.Check(m.rotateAt(leader, rotationOf(document.KindIssuer)))
 			for i := range 12 {
 				m.Check(m.changeAt(leader, controller.Change{What: []string{"pause", "resume"}[i%2]}))
@@ -134,13 +134,13 @@ func TestAReplicaIsJudgedByWhatItServes(t *testing.T) {
 			m.revokeAnotherID(leader)
 			m.Check(m.behind(leader, health.Critical)())
 		},
-		"a revocation": func(m *testCA, leader int) {
+		"a revocation": func(m *simulatedCA, leader int) {
 			m.Check(m.rotateAt(leader, rotationOf(document.KindIssuer)))
 			m.Within(time.Minute, m.inPhase(document.PhaseDistribute))
 			m.revokeAnotherID(leader)
 			m.Within(100*time.Second, m.behind(leader, health.Critical))
 		},
-		"a taint": func(m *testCA, leader int) {
+		"a taint": func(m *simulatedCA, leader int) {
 			m.Check(m.rotateAt(leader, planner.Request{Kind: document.KindRoot, Reason: document.ReasonCompromised}))
 			m.Within(100*time.Second, m.behind(leader, health.Critical))
 		},

@@ -49,7 +49,7 @@ const rotatesRoots = "rotation: {rootMaxAge: 8760h}"
 
 // startAged starts a CA whose root is a month old, so that some backward jumps stay within its validity. If witness is
 // false, the store has no clock of its own, like SQLite.
-func startAged(w *world.World, replicas int, witness bool, config ...string) *testCA {
+func startAged(w *world.World, replicas int, witness bool, config ...string) *simulatedCA {
 	m := newOutageCA(w, replicas, config...)
 	if witness {
 		m.Database.Clock = clocktest.New(w.T)
@@ -58,7 +58,7 @@ func startAged(w *world.World, replicas int, witness bool, config ...string) *te
 	return m
 }
 
-func (m *testCA) runAged() {
+func (m *simulatedCA) runAged() {
 	time.Sleep(30 * day)
 	m.start()
 	time.Sleep(10 * time.Second)
@@ -66,7 +66,7 @@ func (m *testCA) runAged() {
 }
 
 // setAllClocks sets the clocks of the replicas, the store, the pod and the API server.
-func (m *testCA) setAllClocks(offset time.Duration) {
+func (m *simulatedCA) setAllClocks(offset time.Duration) {
 	all := []*clocktest.Clock{m.pods[0].Clock, m.APIClock}
 	if m.Database.Clock != nil {
 		all = append(all, m.Database.Clock)
@@ -81,7 +81,7 @@ func (m *testCA) setAllClocks(offset time.Duration) {
 }
 
 // requests returns how often the pod's agent has tried to get an SVID, by its metrics.
-func (m *testCA) requests() (n int) {
+func (m *simulatedCA) requests() (n int) {
 	transport := &http.Transport{DialContext: m.visitor.Dial, DisableKeepAlives: true}
 	resp := must((&http.Client{Transport: transport}).Get("http://" + m.pods[0].Metrics() + "/metrics"))
 	defer resp.Body.Close()
@@ -93,7 +93,7 @@ func (m *testCA) requests() (n int) {
 	return n
 }
 
-func (m *testCA) ids(kind document.AuthorityKind) (all []string) {
+func (m *simulatedCA) ids(kind document.AuthorityKind) (all []string) {
 	for _, a := range m.state().Authorities {
 		if a.Kind == kind {
 			all = append(all, a.ID)
@@ -103,7 +103,7 @@ func (m *testCA) ids(kind document.AuthorityKind) (all []string) {
 }
 
 // blames checks a replica's findings about clocks and other replicas.
-func (m *testCA) blames(i int, want ...string) {
+func (m *simulatedCA) blames(i int, want ...string) {
 	m.T.Helper()
 	got := m.findings(i, "clock.", "replica.")
 	for n, finding := range got {
@@ -115,7 +115,7 @@ func (m *testCA) blames(i int, want ...string) {
 }
 
 // recoversUnaided checks that one replica leads, everything works, nothing is reported, and the root is the same.
-func (m *testCA) recoversUnaided() {
+func (m *simulatedCA) recoversUnaided() {
 	m.T.Helper()
 	all := []func() error{m.podsWork, m.podsHaveCRLs, m.issues, m.signsJWTs, func() error {
 		if leaders := m.leaders(); len(leaders) != 1 {
@@ -161,7 +161,7 @@ func TestOneWrongClockAmongReplicas(t *testing.T) {
 }
 
 // outvote sets one replica's clock, and checks that the others go on without it until it is corrected.
-func outvote(m *testCA, wrong int, jump time.Duration) {
+func outvote(m *simulatedCA, wrong int, jump time.Duration) {
 	issuers := m.ids(document.KindIssuer)
 	blamed := fmt.Sprint("clock.wrong clock of replica ca-", wrong)
 	m.Replicas[wrong].Clock.Set(jump)
@@ -367,16 +367,16 @@ func TestJumpPrunesNothingEarly(t *testing.T) {
 		m := startAged(w, 1, false, "logs: {retention: 48h}")
 		s := m.servers[0]
 		soon := time.Now().UTC().Add(8 * time.Minute)
-		segment := s.settings.AuditLog + "." + soon.Add(-48*time.Hour).Format("20060102T150405.000Z") + ".zst"
+		segment := s.state.settings.AuditLog + "." + soon.Add(-48*time.Hour).Format("20060102T150405.000Z") + ".zst"
 		m.Check(os.WriteFile(segment, nil, 0o600))
 		token := strings.Repeat("a", 64)
-		m.Check(s.rows.Change(t.Context(), func(tx *rows.Tx) error {
+		m.Check(s.state.rows.Change(t.Context(), func(tx *rows.Tx) error {
 			rows.JoinTokens.Put(tx, token, &document.JoinToken{Expires: soon})
 			return nil
 		}))
 		revoke := func(serial string, until time.Time) {
 			m.Replicas[0].Do(func() {
-				must(s.authority.Revoker.Revoke(t.Context(), document.Revocation{
+				must(s.state.authority.Revoker.Revoke(t.Context(), document.Revocation{
 					Predicate: document.Predicate{Serial: serial}, Time: time.Now(), Until: &until, Actor: "test",
 				}))
 			})
@@ -386,7 +386,7 @@ func TestJumpPrunesNothingEarly(t *testing.T) {
 			revoke(serial, soon.Add(day))
 			_, err := os.Stat(segment)
 			log := err == nil
-			join := rows.JoinTokens.Get(s.rows, token) != nil
+			join := rows.JoinTokens.Get(s.state.rows, token) != nil
 			if revocation := m.state().Revocations[0].Serial == "01"; log != want || join != want || revocation != want {
 				t.Errorf("log segment %t, join token %t, revocation %t; want %t", log, join, revocation, want)
 			}
@@ -435,9 +435,9 @@ func (lateStore) Time(context.Context) (time.Time, error) {
 
 func TestPauseWhileReadingTheStoresClock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := &core{store: lateStore{}, clock: clock.NewMonitor()}
-		if s.readStoreClock(t.Context()); s.clock.MayLead() != nil {
-			t.Error(s.clock.MayLead())
+		s := &clockWatch{store: lateStore{}, monitor: clock.NewMonitor()}
+		if s.readStoreClock(t.Context()); s.monitor.MayLead() != nil {
+			t.Error(s.monitor.MayLead())
 		}
 	})
 }

@@ -14,7 +14,7 @@ import (
 )
 
 // writeTLS writes a source's files in cert-manager's layout, and returns their directory.
-func (m *testCA) writeTLS(s *world.Source) string {
+func (m *simulatedCA) writeTLS(s *world.Source) string {
 	dir := "tls-" + s.Name
 	for name, text := range map[string]string{
 		"tls.crt": pkitest.PEM(s.Signer), "tls.key": pkitest.KeyPEM(s.Signer.Key), "ca.crt": pkitest.PEM(s.Root),
@@ -47,7 +47,7 @@ func TestPreviousIssuerSignsUntilItIsReplaced(t *testing.T) {
 					m.Replicas[i].Stop()
 					next.Supply(nil, m.Replicas[i])
 					m.startReplica(i)
-					m.Within(10*time.Second, m.servers[i].ready)
+					m.Within(10*time.Second, m.servers[i].readiness.ready)
 					m.restart()
 				}
 				m.Within(4*sourceTTL, m.trustsOnly(pki.ID(next.Root.Cert)), m.inPhase(""),
@@ -92,10 +92,10 @@ func TestSourcesThatWouldStopTheServers(t *testing.T) {
 			{"", "{previous: {parents: {}}}", "parents"},
 			{"", "{rotation: {replace: {root: ab}}}", "rotation.replace.with"},
 		} {
-			doc := m.servers[0].authority.Document().Clone()
-			td := m.servers[0].settings.domain
+			doc := m.servers[0].state.authority.Document().Clone()
+			td := m.servers[0].state.settings.Storage.domain
 			must(doc.Active(td, document.KindIssuer)).KeyRef = c.keyRef
-			sources, err := ParseSources([]byte(fill(c.config)))
+			sources, err := ParseSources([]byte(fill(c.config)), nil)
 			if err == nil {
 				err = sources.CheckKeys(doc, td, time.Now())
 			}

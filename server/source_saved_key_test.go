@@ -15,15 +15,15 @@ import (
 // Each case changes something while the servers are down and their files are broken.
 func TestSavedKey(t *testing.T) {
 	for name, c := range map[string]struct {
-		change func(*testCA)
+		change func(*simulatedCA)
 		signs  bool
 	}{
-		"nothing":            {func(*testCA) {}, true},
-		"the admin opts out": {func(m *testCA) { m.configure("issuer: {cacerts: ca, forgetKey: true}") }, false},
-		"another directory":  {func(m *testCA) { m.configure("issuer: {cacerts: other}") }, false},
-		"no issuer":          {func(m *testCA) { m.Source = nil }, false},
-		"it expires":         {func(*testCA) { time.Sleep(2 * year) }, false},
-		"it is tainted": {func(m *testCA) {
+		"nothing":            {func(*simulatedCA) {}, true},
+		"the admin opts out": {func(m *simulatedCA) { m.configure("issuer: {cacerts: ca, forgetKey: true}") }, false},
+		"another directory":  {func(m *simulatedCA) { m.configure("issuer: {cacerts: other}") }, false},
+		"no issuer":          {func(m *simulatedCA) { m.Source = nil }, false},
+		"it expires":         {func(*simulatedCA) { time.Sleep(2 * year) }, false},
+		"it is tainted": {func(m *simulatedCA) {
 			data, version, err := m.Database.Direct().Load(m.T.Context())
 			m.Check(err)
 			next := must(must(document.Decode(data, version, m.sealer)).Next(data))
@@ -38,7 +38,7 @@ func TestSavedKey(t *testing.T) {
 				m.createFrom(source)
 				m.startReplicas()
 				r := m.Replicas[0]
-				saved := must(os.ReadFile(m.settings(0).SavedKeys()))
+				saved := must(os.ReadFile(m.settings(0).Storage.SavedKeys()))
 				if bytes.Contains(saved, []byte("PRIVATE KEY")) || m.keeps(source, false)() != nil {
 					t.Error("the key is not sealed, or it is in the document, and so in exports")
 				}
@@ -59,7 +59,7 @@ func TestSavedKey(t *testing.T) {
 func TestSavedKeyIsRemoved(t *testing.T) {
 	sourceTest(t, true, func(t *testing.T, w *world.World) {
 		m := startFrom(w, newSource(w, "files", "company"))
-		file := m.settings(0).SavedKeys()
+		file := m.settings(0).Storage.SavedKeys()
 		isSaved := func(want bool) func() error {
 			return func() error {
 				if _, err := os.Stat(file); (err == nil) != want {

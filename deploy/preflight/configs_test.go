@@ -8,8 +8,12 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/chancery-project/chancery/agent"
 	"github.com/chancery-project/chancery/deploy/bootstrap"
 	"github.com/chancery-project/chancery/kube/dependents"
+	"github.com/chancery-project/chancery/mesh/meshagent"
+	"github.com/chancery-project/chancery/mesh/meshserver"
+	"github.com/chancery-project/chancery/server"
 )
 
 func TestConfigVerdictMatchesTheChart(t *testing.T) {
@@ -43,7 +47,9 @@ func TestConfigVerdictMatchesTheChart(t *testing.T) {
 		}
 		own := (&Install{Namespace: "a", Values: load(t, Sources{Set: []string{c.set}})}).plan()
 		for who, plan := range map[string]*dependents.Plan{"the Job": ofChart, "preflight": own} {
-			err := bootstrap.CheckConfigs(t.Context(), plan, nil)
+			err := bootstrap.CheckConfigs(t.Context(), plan, nil, bootstrap.Extensions{
+				Server: []server.Extension{meshserver.Extension{}}, Agent: []agent.Extension{meshagent.Extension},
+			})
 			if (err == nil) != (c.key == "") || !strings.Contains(fmt.Sprint(err), c.key) {
 				t.Errorf("%q: %s says %v, want %q", c.set, who, err, c.key)
 			}
@@ -53,12 +59,13 @@ func TestConfigVerdictMatchesTheChart(t *testing.T) {
 
 func TestValuesInUTF16GetAWarning(t *testing.T) {
 	for values, want := range map[string]Status{"{}": Passed, "\ufeff{}": Passed, "\xff\xfe{\x00}\x00": Warning} {
-		c := &check{Install: Install{
+		out := new(outcome)
+		planned := target{Install: Install{
 			Values:       load(t, Sources{Files: []string{"-"}, Stdin: strings.NewReader(values)}),
 			CheckConfigs: func(context.Context, *dependents.Plan) error { return nil },
 		}}
-		if err := c.configs(t.Context()); err != nil || len(c.results) != 1 || c.results[0].Status != want {
-			t.Errorf("%q: got %v, %v; want the status %s", values, c.results, err, want)
+		if err := checkConfigs(t.Context(), planned, out); err != nil || len(out.results) != 1 || out.results[0].Status != want {
+			t.Errorf("%q: got %v, %v; want the status %s", values, out.results, err, want)
 		}
 	}
 }

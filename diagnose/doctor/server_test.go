@@ -88,7 +88,7 @@ func newServerDir(t *testing.T, text string) serverDir {
 
 func (p serverDir) init(name string) {
 	p.Helper()
-	s, err := server.Load(p.path(name))
+	s, err := server.Load(p.path(name), nil)
 	p.must(err)
 	p.must(server.Init(p.Context(), s, io.Discard))
 }
@@ -96,7 +96,7 @@ func (p serverDir) init(name string) {
 // examine returns the findings as "severity id", except those that depend on the test machine.
 func (p serverDir) examine(offline bool, now time.Time) (*status.Report, []string) {
 	p.Helper()
-	s, err := server.Load(p.path("server.yaml"))
+	s, err := server.Load(p.path("server.yaml"), nil)
 	p.must(err)
 	r := examineServer(p.Context(), s, p.path("server.yaml"), offline, now)
 	got := []string{}
@@ -149,9 +149,9 @@ func TestServerThatIsDown(t *testing.T) {
 			want: []string{"warning file.exposed", "warning file.writable"}},
 		{name: "no issuance log", change: func(p serverDir) { p.must(os.RemoveAll(p.path("logs/issued"))) }, want: []string{"critical issuance-log.unusable"}},
 		{name: "a server that is forgotten, and new", change: func(p serverDir) {
-			s, err := server.Load(p.path("server.yaml"))
+			s, err := server.Load(p.path("server.yaml"), nil)
 			p.must(err)
-			st, err := s.OpenState(p.Context())
+			st, err := s.Storage.OpenState(p.Context())
 			p.must(err)
 			defer st.Store.Close()
 			log, err := audit.Open(p.path("logs/audit.jsonl"))
@@ -195,13 +195,6 @@ func TestServerThatIsDown(t *testing.T) {
 			want: []string{"critical key.failed", "warning key.failed"}, says: "set `keys` in the config"},
 		{name: "no keys of the cluster", change: func(p serverDir) { p.must(os.Remove(p.path("jwks.json"))) }, want: []string{"critical file.unreadable"}},
 		{name: "keys of the cluster that others can write", change: func(p serverDir) { p.must(os.Chmod(p.path("jwks.json"), 0o666)) }, want: []string{"warning file.writable"}},
-		{name: "no policies", change: func(p serverDir) { p.change("clusters:", "policy: {files: [policies]}\nclusters:") }, want: []string{"critical file.unreadable"}, says: "policies"},
-		{name: "policies that others can write", change: func(p serverDir) {
-			p.change("clusters:", "policy: {files: [policies, more.yaml]}\nclusters:")
-			p.write("policies/a.yaml", "", 0o644)
-			p.must(os.Chmod(p.path("policies"), 0o777))
-			p.write("more.yaml", "", 0o644)
-		}, want: []string{"warning file.writable"}},
 		{name: "config that others can write", change: func(p serverDir) { p.must(os.Chmod(p.path("server.yaml"), 0o622)) }, want: []string{"warning file.writable"}},
 		{name: "clock that was set back", change: func(p serverDir) {
 			later := time.Now().Add(time.Hour)
@@ -276,7 +269,7 @@ func TestD9SealingKeyBesideTheState(t *testing.T) {
 // While the server is down, doctor tries no PIN, and reports the keys as unchecked.
 func TestTokenIsNotOpened(t *testing.T) {
 	p := newServerDir(t, serverConfig)
-	s, err := server.Load(p.path("server.yaml"))
+	s, err := server.Load(p.path("server.yaml"), nil)
 	p.must(err)
 	sealer, err := keys.LoadSealer(s.State.SealingKey)
 	p.must(err)
@@ -314,14 +307,14 @@ func TestTokenIsNotOpened(t *testing.T) {
 // TestTrustOfAServerThatIsDown covers tainted authorities and the bundle key.
 func TestTrustOfAServerThatIsDown(t *testing.T) {
 	p := newServerDir(t, serverConfig)
-	s, err := server.Load(p.path("server.yaml"))
+	s, err := server.Load(p.path("server.yaml"), nil)
 	p.must(err)
 	change := func(f func(state *document.DomainState)) {
-		st, err := s.OpenState(t.Context())
+		st, err := s.Storage.OpenState(t.Context())
 		p.must(err)
 		defer st.Store.Close()
 		p.must(replica.Change(t.Context(), st.Store, st.Sealer, func(next *document.Document) error {
-			f(next.State(s.Domain()))
+			f(next.State(s.Storage.Domain()))
 			return nil
 		}))
 	}
@@ -472,7 +465,7 @@ func TestStoppedServerIsCritical(t *testing.T) {
 // A canceled run reports the checks that it skipped.
 func TestCanceledChecksAreReported(t *testing.T) {
 	p := newServerDir(t, serverConfig)
-	s, err := server.Load(p.path("server.yaml"))
+	s, err := server.Load(p.path("server.yaml"), nil)
 	p.must(err)
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
@@ -513,16 +506,18 @@ func TestD9MarkOfTheState(t *testing.T) {
 		want   []string
 	}{
 		{"healthy", func(serverDir, *server.Settings) {}, []string{}},
-		{"missing", func(p serverDir, s *server.Settings) { p.must(os.Remove(s.Store().MarkFile())) }, []string{"critical mark.unusable"}},
-		{"damaged", func(p serverDir, s *server.Settings) { p.must(os.WriteFile(s.Store().MarkFile(), []byte("x"), 0o600)) }, []string{"critical mark.unusable"}},
+		{"missing", func(p serverDir, s *server.Settings) { p.must(os.Remove(s.Storage.Store().MarkFile())) }, []string{"critical mark.unusable"}},
+		{"damaged", func(p serverDir, s *server.Settings) {
+			p.must(os.WriteFile(s.Storage.Store().MarkFile(), []byte("x"), 0o600))
+		}, []string{"critical mark.unusable"}},
 		{"ahead of the state", func(p serverDir, s *server.Settings) {
 			sealer, err := keys.LoadSealer(s.State.SealingKey)
 			p.must(err)
-			p.must(replica.WriteHighWaterMark(s.Store().MarkFile(), s.Domain(), sealer, replica.Mark{Version: 1 << 32, Hash: "00"}))
+			p.must(replica.WriteHighWaterMark(s.Storage.Store().MarkFile(), s.Storage.Domain(), sealer, replica.Mark{Version: 1 << 32, Hash: "00"}))
 		}, []string{"critical state.rolled-back"}},
 	} {
 		p := newServerDir(t, serverConfig)
-		s, err := server.Load(p.path("server.yaml"))
+		s, err := server.Load(p.path("server.yaml"), nil)
 		p.must(err)
 		c.damage(p, s)
 		if r, got := p.examine(true, time.Now()); !slices.Equal(got, c.want) {
@@ -534,14 +529,14 @@ func TestD9MarkOfTheState(t *testing.T) {
 // Whether a server must have a mark depends on its own entry in the document, wherever that stands.
 func TestMissingMarkIsJudgedByTheOwnEntry(t *testing.T) {
 	p := newServerDir(t, serverConfig)
-	s, err := server.Load(p.path("server.yaml"))
+	s, err := server.Load(p.path("server.yaml"), nil)
 	p.must(err)
-	p.must(os.Remove(s.Store().MarkFile()))
+	p.must(os.Remove(s.Storage.Store().MarkFile()))
 	for name, c := range map[string]struct {
 		logs     []health.Log
 		findings int
 	}{
-		"named, after an unnamed entry": {[]health.Log{{Dead: true}, {Replica: s.Store().Replica()}}, 1},
+		"named, after an unnamed entry": {[]health.Log{{Dead: true}, {Replica: s.Storage.Store().Replica()}}, 1},
 		"unnamed, after a named entry":  {[]health.Log{{Replica: "other"}, {}}, 0},
 		"not listed":                    {[]health.Log{{Replica: "other"}}, 0},
 	} {
@@ -572,12 +567,12 @@ func TestUnreachableStore(t *testing.T) {
 // A config that names a former trust domain works, and is a warning.
 func TestConfigWithAFormerTrustDomain(t *testing.T) {
 	p := newServerDir(t, serverConfig)
-	s, err := server.Load(p.path("server.yaml"))
+	s, err := server.Load(p.path("server.yaml"), nil)
 	p.must(err)
-	st, err := s.OpenState(t.Context())
+	st, err := s.Storage.OpenState(t.Context())
 	p.must(err)
 	p.must(replica.Change(t.Context(), st.Store, st.Sealer, func(next *document.Document) error {
-		state := next.State(s.Domain())
+		state := next.State(s.Storage.Domain())
 		state.Domain = "new.example"
 		state.Former = []string{s.TrustDomain}
 		return nil

@@ -21,6 +21,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/chancery-project/chancery/admin/cli"
+	"github.com/chancery-project/chancery/deploy/bootstrap"
 	"github.com/chancery-project/chancery/deploy/preflight"
 	"github.com/chancery-project/chancery/test/apiserver"
 	"github.com/chancery-project/chancery/test/process"
@@ -47,7 +48,7 @@ func (c cluster) run(name string, test func(cluster)) {
 // execute runs the command, and returns its output and exit code.
 func (c cluster) execute(args string) (string, int) {
 	var out bytes.Buffer
-	cmd := Command()
+	cmd := Command(bootstrap.Extensions{})
 	cmd.SilenceUsage = true
 	cmd.SetArgs(append(strings.Fields(args), "--kubeconfig", c.kubeconfig))
 	cmd.SetOut(&out)

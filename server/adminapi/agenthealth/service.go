@@ -30,7 +30,7 @@ import (
 // sampleInterval is the precision of the times for which agents have been absent or have rejected an update.
 const sampleInterval = 5 * time.Second
 
-// Cluster is the part of a *podauth.Cluster that describes nodes and pods.
+// Cluster is the part of a *podauth.PodIndex that describes nodes and pods.
 type Cluster interface {
 	NodesNeedingAgents() (nodes []podauth.NodeWithPods, synced bool)
 	Running(hash []byte, namespace, account string) (running, known bool)
@@ -98,8 +98,8 @@ type expected struct {
 func New(c Config) *Service {
 	s := &Service{config: c, started: time.Now(), clusters: map[string]Cluster{}, sidecars: map[string]*expected{}}
 	for name, one := range c.Clusters {
-		if cluster, ok := one.Cluster.(Cluster); ok {
-			s.clusters[name] = cluster
+		if cluster, ok := one.Cluster.(*podauth.Cluster); ok && cluster.Index != nil {
+			s.clusters[name] = cluster.Index
 		}
 	}
 	s.hadAgents = c.hadAgents()

@@ -23,7 +23,7 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// Cluster is the part of a *podauth.Cluster that describes pods.
+// Cluster is the part of a *podauth.Inspector that describes pods.
 type Cluster interface {
 	Pods() []podauth.PodRef
 	PodByHash(hash []byte) (podauth.PodRef, bool)
@@ -53,7 +53,9 @@ type Config struct {
 	Agents      *hub.Hub
 	Clusters    map[string]csr.ClusterConfig
 	// Notices returns the policies that a pod's proxy does not enforce as written. Optional.
-	Notices  func(cluster, namespace, pod string) []enforcement.Notice
+	Notices func(cluster, namespace, pod string) []enforcement.Notice
+	// Policies returns the generation of the policies that an agent has for a pod, and their problem. Optional.
+	Policies func(a hub.Agent, namespace, pod string) (generation uint64, problem string)
 	PodIDs   PodIDs
 	Log      IssuanceLog // optional
 	Refusals *Refusals
@@ -75,8 +77,8 @@ type Service struct {
 func New(c Config) *Service {
 	s := &Service{config: c, started: time.Now(), clusters: map[string]Cluster{}}
 	for name, one := range c.Clusters {
-		if cluster, ok := one.Cluster.(Cluster); ok {
-			s.clusters[name] = cluster
+		if cluster, ok := one.Cluster.(*podauth.Cluster); ok {
+			s.clusters[name] = cluster.Inspector
 		}
 	}
 	return s

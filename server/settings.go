@@ -3,6 +3,7 @@ package server
 import (
 	"cmp"
 	"fmt"
+	"log/slog"
 	"net/netip"
 	"os"
 	"time"
@@ -12,9 +13,11 @@ import (
 	"github.com/chancery-project/chancery/bundle/namingserver"
 	"github.com/chancery-project/chancery/bundle/publish"
 	"github.com/chancery-project/chancery/ca"
+	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/keys"
+	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/csr/admission"
 	"github.com/chancery-project/chancery/csr/clusters"
@@ -133,4 +136,16 @@ func (s *Settings) tokenTTL() time.Duration {
 		return 0
 	}
 	return s.jwt.TokenTTL()
+}
+
+// authorityConfig returns what a server and the commands that change a stopped one's state have in common.
+func (s *Settings) authorityConfig(
+	st store.Store, sealer *keys.Sealer, log *audit.Log, logger *slog.Logger,
+) authority.Config {
+	return authority.Config{
+		Domain: s.Storage.domain, Store: st, Sealer: sealer, Log: log, Logger: logger,
+		Replica: s.Storage.store.Replica(), MarkFile: s.Storage.store.MarkFile(), Plugged: pluggedIn(s.Issuer),
+		KeyType: s.Sources.keys.Type(), IssuerKeyType: s.Sources.keys.IssuerType(),
+		RootTTL: s.lifetimes.Root, IssuerTTL: s.lifetimes.Issuer, Profiles: s.Profiles(),
+	}
 }

@@ -40,7 +40,7 @@ func (gr *grantor) identity(ctx context.Context, call *IssuerCall, c caller, r c
 		return gr.registeredIdentity(call, c, r)
 	}
 	if r.identity == "" && r.pod == "" {
-		return planned(call, c.ID, &c.attestation)
+		return planned(call, c.ID, new(c.attestation))
 	}
 	id, err := call.ParseID(r.identity)
 	if err != nil {
@@ -51,9 +51,9 @@ func (gr *grantor) identity(ctx context.Context, call *IssuerCall, c caller, r c
 	}
 	if id.Path() == c.ID.Path() {
 		if r.api == apiNative {
-			return planned(call, id, &c.attestation)
+			return planned(call, id, new(c.attestation))
 		}
-		return exactly(call, id, &c.attestation)
+		return exactly(call, id, new(c.attestation))
 	}
 	// The caller names another identity but no pod, as ztunnel does. Its node must run some pod of that account.
 	namespace, account, ok := id.Workload()

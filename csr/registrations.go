@@ -59,7 +59,7 @@ func (gr *grantor) registeredIdentity(call *IssuerCall, c caller, r certRequest)
 // Over Istio's API, it is then issued in exactly the trust domain that was named.
 func registeredAs(call *IssuerCall, c caller, r certRequest, id trust.ID) (grant, *Denial) {
 	if r.identity == "" {
-		return planned(call, id, &c.attestation)
+		return planned(call, id, new(c.attestation))
 	}
 	asked, err := call.ParseID(r.identity)
 	switch {
@@ -69,7 +69,7 @@ func registeredAs(call *IssuerCall, c caller, r certRequest, id trust.ID) (grant
 		return grant{}, notAllowed("registration %s grants %s, not %s", cmp.Or(r.registration, MachineRegistration),
 			id, asked)
 	case r.api == hub.Istio:
-		return exactly(call, asked, &c.attestation)
+		return exactly(call, asked, new(c.attestation))
 	}
-	return planned(call, id, &c.attestation)
+	return planned(call, id, new(c.attestation))
 }

@@ -39,7 +39,7 @@ func Services(
 	for id, g := range grants { // keyed in the trust domain that the config names
 		byID[id.WithDomain(td)] = g
 	}
-	c := csr.DownstreamConfig{Domain: td, Grants: byID, Signer: issuerSigner{td, a}, Joined: followed.joined}
+	c := csr.DownstreamConfig{Domain: td, Grants: byID, Signer: issuerSigner{td, a}, Joined: followed.Joined}
 	return []*grpc.ServiceDesc{
 		csr.DownstreamService(service, c), csr.FollowService(service, c, followed.streams.Follow),
 	}, nil

@@ -14,6 +14,7 @@ import (
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/statusrecord"
+	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -60,10 +61,10 @@ type Service struct {
 	Commands *Commands
 	Monitor  *Monitor
 	Recorder *Recorder
+	Joined   csr.JoinedServers // authenticates the clusters that an admin has added
 
 	env     Env
 	streams *streamServer
-	joined  joinedServers
 }
 
 // NewService returns a service. It does nothing until a downstream server connects.
@@ -86,7 +87,7 @@ func NewService(e Env) *Service {
 			domain: e.Domain, authority: e.Authority, statusRecords: e.StatusRecords, peers: peers,
 			states: &stateSigner{env: e},
 		},
-		joined: joinedServers{domain: e.Domain, authority: e.Authority, log: e.Log},
+		Joined: joinedServers{domain: e.Domain, authority: e.Authority, log: e.Log},
 	}
 }
 

@@ -14,6 +14,7 @@ import (
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/statusrecord"
+	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -60,10 +61,10 @@ type Service struct {
 	Commands *Commands
 	Monitor  *Monitor
 	Recorder *Recorder
+	Joined   csr.JoinedServers // authenticates the clusters that an admin has added
 
 	env     Env
 	streams *streamServer
-	joined  joinedServers
 }
 
 // NewService returns a service. It does nothing until a downstream server connects.
@@ -73,7 +74,8 @@ func NewService(e Env) *Service {
 	return &Service{
 		Clusters: clusters,
 		Commands: &Commands{
-			domain: e.Domain, authority: e.Authority, clusters: clusters, rotation: e.Rotation, advice: e.Advice, log: e.Log,
+			domain: e.Domain, authority: e.Authority, clusters: clusters, rotation: e.Rotation, advice: e.Advice,
+			log: e.Log,
 		},
 		Monitor: &Monitor{
 			domain: e.Domain, authority: e.Authority, clusters: clusters, peers: peers, machines: e.Machines,
@@ -85,7 +87,7 @@ func NewService(e Env) *Service {
 			domain: e.Domain, authority: e.Authority, statusRecords: e.StatusRecords, peers: peers,
 			states: &stateSigner{env: e},
 		},
-		joined: joinedServers{domain: e.Domain, authority: e.Authority, log: e.Log},
+		Joined: joinedServers{domain: e.Domain, authority: e.Authority, log: e.Log},
 	}
 }
 

@@ -85,7 +85,7 @@ func TestFailingKeyAndReadiness(t *testing.T) {
 	failing := func(context.Context) (crypto.Signer, error) { return nil, errors.New("the token is gone") }
 	for _, failed := range srv.state.authority.Signing.Keys() {
 		ctx, cancel := context.WithCancel(t.Context())
-		srv.state.health = keys.NewHealth(keys.HealthConfig{Logger: discard, Metrics: prometheus.NewRegistry(), Keys: func() []keys.Watched {
+		srv.readiness.keyHealth = keys.NewHealth(keys.HealthConfig{Logger: discard, Metrics: prometheus.NewRegistry(), Keys: func() []keys.Watched {
 			list := srv.state.authority.Signing.Keys()
 			for i := range list {
 				if list[i].Name == failed.Name {
@@ -95,8 +95,8 @@ func TestFailingKeyAndReadiness(t *testing.T) {
 			return list
 		}})
 		done := make(chan error)
-		go func() { done <- srv.state.health.Run(ctx) }()
-		for srv.state.health.Err(failed.Name) == nil {
+		go func() { done <- srv.readiness.keyHealth.Run(ctx) }()
+		for srv.readiness.keyHealth.Err(failed.Name) == nil {
 			runtime.Gosched()
 		}
 		err := srv.readiness.ready()
@@ -164,7 +164,7 @@ func TestAServerIsNotReadyBeforeItsFirstSearch(t *testing.T) {
 	if err := srv.readiness.ready(); err != nil {
 		t.Fatal(err)
 	}
-	srv.distributor = openedOn(t, "{sqlite: state.db}", "").distributor // it has not run
+	srv.readiness.conditions = openedOn(t, "{sqlite: state.db}", "").readiness.conditions // its distributor has not run
 	if err := srv.readiness.ready(); err == nil || !strings.Contains(err.Error(), "still preparing its CRLs") {
 		t.Errorf("got %v", err)
 	}

@@ -28,10 +28,9 @@ func openDistribution(
 		renewalAge = max(renewalAge, cluster.RenewalAge())
 	}
 	config := distribute.Config{
-		Domain: s.domain, Authority: s.authority, Sealer: s.sealer, Issuance: s.issuance,
-		StatusRecords: s.statusRecords,
-		Keys:          s.keys.Store(), Log: s.log, Clusters: slices.Collect(maps.Keys(byName)), RenewalAge: renewalAge,
-		ActorOf: access.ActorOf, Extensions: hooks.Sync, Own: s.certificate,
+		Domain: s.domain, Authority: s.authority, Sealer: s.sealer, Keys: s.keys.Store(), Own: s.certificate,
+		Log: s.log, Issuance: s.issuance, StatusRecords: s.statusRecords, ActorOf: access.ActorOf,
+		Clusters: slices.Collect(maps.Keys(byName)), RenewalAge: renewalAge, Extensions: hooks.Sync,
 		Profile: c.profile, Logger: s.logger, Metrics: s.registry,
 		ConsumersFile: filepath.Join(c.State.Dir, "consumers.sealed"),
 		ReissueRate:   c.Rotation.ReissueRate, AwaitDelivered: c.Rotation.AwaitDelivered,

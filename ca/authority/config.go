@@ -25,7 +25,7 @@ type Config struct {
 	Replica   string        // name of this server among those that share the store; "server" if empty
 	MarkFile  string        // high-water mark file, which detects rollbacks; empty for none
 	Profiles  []*ca.Profile // each issuer is checked against them before use
-	Plugged   *Plugged      // issuer files, if any; see sources.go for when they are used
+	Plugged   *Plugged      // issuer files, if any; see Sources for when they are used
 	SavedKeys string        // file in which the server saves the keys from Plugged for its next start; empty for none
 	// IssuanceLog is the issuance log that Log is mirrored to; zero for none. The document must list the same for this
 	// server.

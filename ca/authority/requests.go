@@ -42,7 +42,7 @@ func Request(ctx context.Context, c Config, actor, root string, fresh bool) ([]b
 
 // ForAdmin returns a DER certificate signing request for the next issuer, whose key it generates. A pending request is
 // returned again unless fresh is set, which discards its key. Each root of a rotation has its own pending request. id
-// is the ID of the root, or a prefix of it. If id is empty, Request takes the root whose issuer is needed sooner.
+// is the ID of the root, or a prefix of it. If id is empty, it takes the root whose issuer is needed sooner.
 func (rq *Requests) ForAdmin(ctx context.Context, actor, id string, fresh bool) ([]byte, error) {
 	roots, err := rq.sources.importingRoots()
 	if err != nil {

@@ -22,12 +22,13 @@ import (
 // Wanted: it is activated as soon as every server and its agents have the CRL. An issuer that the server created waits
 // until it is due. In this file, next is the prepared issuer, and using is the active issuer or its certificate.
 type Activator struct {
-	domain   trust.Domain
-	profiles []*ca.Profile
-	logger   *slog.Logger
-	replica  *replica.Replica
-	cache    *Issuers
-	signing  *Signing
+	domain     trust.Domain
+	profiles   []*ca.Profile
+	logger     *slog.Logger
+	replica    *replica.Replica
+	cache      *Issuers
+	signing    *Signing
+	downstream *DownstreamSigner
 
 	announce  func(context.Context) error // nil result: the CRLs are distributed; see Announce
 	consumers Consumers                   // see Vet; may be nil
@@ -172,9 +173,8 @@ func (a *Activator) vetPrepared(id string) error {
 // prepared issuer next could not.
 func (a *Activator) checkKeepsSigning(doc *document.Document, next *document.Authority, now time.Time) error {
 	td := a.domain
-	newest := a.replica.Document()
-	if !rootIsExternal(newest, td) || !doc.OrEmpty(td).Hierarchy().NeedsIntermediate(now) ||
-		checkSignsIssuers(newest, td) != nil {
+	if !rootIsExternal(a.replica.Document(), td) || !doc.OrEmpty(td).Hierarchy().NeedsIntermediate(now) ||
+		a.downstream.SignsIssuers() != nil {
 		return nil
 	}
 	if err := doc.CheckIntermediate(td, next); err != nil {

@@ -22,16 +22,12 @@ type DownstreamSigner struct {
 
 // SignsIssuers returns an error if this server cannot sign issuers for downstream CAs.
 func (d *DownstreamSigner) SignsIssuers() error {
-	return checkSignsIssuers(d.replica.Document(), d.domain)
-}
-
-// checkSignsIssuers returns an error if no authority of a document can sign issuers for downstream CAs.
-func checkSignsIssuers(doc *document.Document, td trust.Domain) error {
-	root, err := doc.Active(td, document.KindRoot)
+	doc := d.replica.Document()
+	root, err := doc.Active(d.domain, document.KindRoot)
 	if err != nil {
 		return err
 	}
-	if _, err := doc.ClusterSigner(td, root); err != nil {
+	if _, err := doc.ClusterSigner(d.domain, root); err != nil {
 		return fmt.Errorf("this server cannot sign issuers for other servers: %w", err)
 	}
 	return nil

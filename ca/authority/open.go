@@ -71,7 +71,7 @@ func newManager(c Config, r *replica.Replica) *Manager {
 	}
 	a.Activator = &Activator{
 		domain: c.Domain, profiles: c.Profiles, logger: c.Logger, replica: r, cache: cache, signing: a.Signing,
-		announce: func(context.Context) error { return nil },
+		downstream: a.Downstream, announce: func(context.Context) error { return nil },
 	}
 	a.Requests = &Requests{config: c, replica: r, sources: a.Sources, generator: a.Generator}
 	a.Importer = &Importer{

@@ -8,42 +8,64 @@ import (
 	"strings"
 )
 
+// OutsideKind says how proxies recognize the connections to an Outside, or what else it stands for.
+type OutsideKind uint8
+
+// The kinds of Outside.
+const (
+	// ByAddress is dialed at the destination's addresses. It has none if it is only for an ext_authz provider.
+	ByAddress OutsideKind = iota
+	// ByHost is recognized by the DNS name that clients send.
+	ByHost
+	// ByResolvedAddress is a host whose name clients do not send. They dial what the endpoints resolve to.
+	ByResolvedAddress
+	// ByHostOrResolvedAddress is a host whose name clients may send, but need not.
+	ByHostOrResolvedAddress
+	// ByWildcard is like ByHost for a wildcard, or a name below one. It must not lead into Settings.Networks.
+	ByWildcard
+	// BySubnet is dialed at the addresses of Outside.Subnet.
+	BySubnet
+	// RefusePlaintext opens nothing, and refuses the plaintext of the clients for which the destination's rules close
+	// it. Its name may have a leading wildcard, or be AnyHost.
+	RefusePlaintext
+	// RegistryOnly stands for a Sidecar that turns passthrough off; see DecidingSidecar.
+	RegistryOnly
+	// AllowAny stands for a Sidecar that turns passthrough on. An agent that does not know it leaves passthrough off.
+	AllowAny
+)
+
 // Outside marks a destination that a ServiceEntry opens: one port of one host or address outside the mesh. Clients
-// reach it as they do an External one, but need no permission and use no egress.
-//
-// The name is not in Destination.Hosts. There, it would stand in for an ext_authz provider of that name.
+// reach it as they do an External one, but need no permission and use no egress. outside_wire.go has its JSON form.
 type Outside struct {
-	// By is the entry's NAMESPACE/NAME.
-	By string `json:"by"`
-	// Cluster and Namespace limit the destination to their clients, unless they are empty.
-	Cluster   string `json:"cluster,omitempty"`
-	Namespace string `json:"namespace,omitempty"`
-	// Host is the DNS name that clients dial. It is empty if they dial the destination's address.
-	Host string `json:"host,omitempty"`
-	// TLSOnly is set instead if the destination opens nothing, and refuses the plaintext of the clients for which its
-	// rules close it. It is a DNS name, which may have a leading wildcard, or AnyHost.
-	TLSOnly string `json:"tlsOnly,omitempty"`
-	// Wildcard is set instead of Host for a wildcard, or a name below one. It must not lead into Settings.Networks.
-	Wildcard string `json:"wildcard,omitempty"`
-	// Resolved is the host's name if clients need not send it. They may dial what the endpoints resolve to.
-	Resolved string `json:"resolved,omitempty"`
+	Kind OutsideKind
+	// Name is the DNS name, for the kinds that have one. It is not in Destination.Hosts. There, it would stand in for an
+	// ext_authz provider of that name.
+	Name string
+	// Subnet is set for BySubnet. An endpoint that repeats it stands for the dialed address.
+	Subnet netip.Prefix
+
+	// By is the NAMESPACE/NAME of the object that asks for the destination.
+	By string
+	// Cluster, Namespace and a Sidecar's Labels limit the destination to their clients, unless they are empty.
+	Cluster, Namespace string
+	Labels             map[string]string
 	// TakesPort is set if a Resolved host also gets the connections to its port that would be refused.
-	TakesPort bool `json:"takesPort,omitempty"`
-	// Subnet has the addresses that clients may dial. An endpoint that repeats it stands for the dialed address.
-	Subnet netip.Prefix `json:"subnet,omitzero"`
+	TakesPort bool
 	// AsDialed is set if the entry changes neither the host nor the port.
-	AsDialed bool `json:"asDialed,omitempty"`
+	AsDialed bool
 	// Provider is the name under which an admin's entry stands in for an ext_authz provider.
-	Provider string `json:"provider,omitempty"`
-	// RegistryOnly and AllowAny mark a Sidecar instead of an entry. It turns passthrough off or on for the clients with
-	// the Labels; see DecidingSidecar. An agent that does not know AllowAny leaves passthrough off.
-	RegistryOnly bool              `json:"registryOnly,omitempty"`
-	AllowAny     bool              `json:"allowAny,omitempty"`
-	Labels       map[string]string `json:"labels,omitempty"`
+	Provider string
 }
 
-// IsSidecar reports whether o stands for a Sidecar. o may be nil.
-func (o *Outside) IsSidecar() bool { return o != nil && (o.RegistryOnly || o.AllowAny) }
+// Resolved reports whether clients may dial what the host's endpoints resolve to, without sending its name.
+func (o *Outside) Resolved() bool {
+	return o.Kind == ByResolvedAddress || o.Kind == ByHostOrResolvedAddress
+}
+
+// isSidecar reports whether the destination stands for a Sidecar instead of an entry.
+func (d *Destination) isSidecar() bool {
+	return d.Outside != nil && (d.Outside.Kind == RegistryOnly || d.Outside.Kind == AllowAny)
+}
 
 // DecidingSidecar returns the Sidecar that decides on a client's passthrough, or nil if Settings.Passthrough does. A
 // workload's Sidecar overrides its namespace's, and that one the mesh's. Between equals, RegistryOnly wins.
@@ -51,10 +73,10 @@ func DecidingSidecar(all iter.Seq[*Destination], c Client) (deciding *Outside) {
 	rank := func(o *Outside) int { return min(len(o.Labels), 1) + min(len(o.Namespace), 1) }
 	for d := range all {
 		o := d.Outside
-		if !o.IsSidecar() || !d.ExistsFor(c) {
+		if !d.isSidecar() || !d.ExistsFor(c) {
 			continue
 		}
-		if deciding == nil || rank(o) > rank(deciding) || (rank(o) == rank(deciding) && deciding.AllowAny) {
+		if deciding == nil || rank(o) > rank(deciding) || (rank(o) == rank(deciding) && deciding.Kind == AllowAny) {
 			deciding = o
 		}
 	}
@@ -64,8 +86,10 @@ func DecidingSidecar(all iter.Seq[*Destination], c Client) (deciding *Outside) {
 // AnyHost stands for all connections to unknown addresses on a port, whether or not they carry a name.
 const AnyHost = "*"
 
-// OnlyRefuses reports whether the destination has Outside.TLSOnly.
-func (d *Destination) OnlyRefuses() bool { return d.Outside != nil && d.Outside.TLSOnly != "" }
+// OnlyRefuses reports whether the destination is of the kind RefusePlaintext.
+func (d *Destination) OnlyRefuses() bool {
+	return d.Outside != nil && d.Outside.Kind == RefusePlaintext
+}
 
 // ExistsFor reports whether a client has the destination. One from a ServiceEntry may be limited to other clients, and
 // one that only refuses exists only for the clients for which its rules close a port.
@@ -80,7 +104,7 @@ func (d *Destination) ExistsFor(c Client) bool {
 // Preloaded reports whether proxies get the destination before they dial it, because no address leads them to it.
 func (d *Destination) Preloaded() bool {
 	o := cmp.Or(d.Outside, new(Outside))
-	return d.DialedByName() || o.Resolved != "" || o.Subnet.IsValid() || o.IsSidecar()
+	return d.DialedByName() || o.Resolved() || o.Kind == BySubnet || d.isSidecar()
 }
 
 // Provides reports whether the destination stands in for the ext_authz provider at a host and port.
@@ -100,8 +124,10 @@ func MatchesHost(pattern, host string) bool {
 // DialedName returns the DNS name by which proxies recognize the destination, or "" if they do so by its addresses.
 func (d *Destination) DialedName() string {
 	switch {
+	case d.Outside != nil && d.Outside.Kind == ByResolvedAddress:
+		return ""
 	case d.Outside != nil:
-		return cmp.Or(d.Outside.Host, d.Outside.Wildcard, d.Outside.TLSOnly)
+		return d.Outside.Name
 	case d.External != nil && len(d.Addresses) == 0 && len(d.Hosts) > 0:
 		return d.Hosts[0]
 	}

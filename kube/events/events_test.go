@@ -11,8 +11,8 @@ import (
 	"time"
 )
 
-// world runs a Recorder, and counts its writes by namespace.
-type world struct {
+// countingRecorder runs a Recorder, and counts its writes by namespace.
+type countingRecorder struct {
 	mu      sync.Mutex
 	notices []Notice
 	standby bool
@@ -20,8 +20,8 @@ type world struct {
 	logged  int
 }
 
-func start(t *testing.T, notices ...Notice) *world {
-	w := &world{notices: notices, writes: map[string]int{}}
+func start(t *testing.T, notices ...Notice) *countingRecorder {
+	w := &countingRecorder{notices: notices, writes: map[string]int{}}
 	create := func(_ context.Context, n Notice) error {
 		if w.change(func() { w.writes[n.Namespace]++ }); n.Namespace == "terminating" {
 			return errors.New("refused")
@@ -36,18 +36,18 @@ func start(t *testing.T, notices ...Notice) *world {
 }
 
 // Write counts the lines of the log.
-func (w *world) Write(line []byte) (int, error) {
+func (w *countingRecorder) Write(line []byte) (int, error) {
 	w.change(func() { w.logged++ })
 	return len(line), nil
 }
 
-func (w *world) change(f func()) {
+func (w *countingRecorder) change(f func()) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	f()
 }
 
-func (w *world) after(d time.Duration, namespace string) (n int) {
+func (w *countingRecorder) after(d time.Duration, namespace string) (n int) {
 	time.Sleep(d)
 	synctest.Wait()
 	w.change(func() { n = w.writes[namespace] })

@@ -8,7 +8,7 @@ import (
 )
 
 func TestClosedAndContestedAddresses(t *testing.T) {
-	inWorld(t, func(t *testing.T, w *world) {
+	withPodPair(t, func(t *testing.T, w *podPair) {
 		plain := web(barePort, false)
 		ruled := func(name string, n int, e mesh.Endpoint, tls mesh.TLS) *mesh.Destination {
 			d := service(name, n, port(80, mesh.HTTP, e))

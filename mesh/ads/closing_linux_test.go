@@ -95,10 +95,10 @@ func (p *pod) startGenerated() {
 }
 
 // eachConfiguration runs a test with the agent's configuration, and with the documented one on each Envoy.
-func eachConfiguration(t *testing.T, test func(t *testing.T, w *world, own bool)) {
+func eachConfiguration(t *testing.T, test func(t *testing.T, w *podPair, own bool)) {
 	t.Parallel()
 	run := func(t *testing.T, version string, own bool) {
-		inWorld(t, func(t *testing.T, w *world) {
+		withPodPair(t, func(t *testing.T, w *podPair) {
 			setPassthrough(w.table, false)
 			w.serveStreams()
 			w.web.tool = version
@@ -129,7 +129,7 @@ func upgrade(conn net.Conn, path, header string) *echo {
 }
 
 // openAwkward opens connections whose reports are not valid protobuf, or are larger than any other request to the agent.
-func (w *world) openAwkward(as *trust.Identity) map[string]*echo {
+func (w *podPair) openAwkward(as *trust.Identity) map[string]*echo {
 	t := w.web.t
 	long := strings.Repeat("a", 900<<10)
 	if !process.Full() { // frequent reports of that size would be a backlog on a busy machine, which closes them
@@ -190,7 +190,7 @@ func expectOpen(t *testing.T, open map[string]*echo) {
 }
 
 func TestNoRequestKeepsAConnectionOpen(t *testing.T) {
-	eachConfiguration(t, func(t *testing.T, w *world, own bool) {
+	eachConfiguration(t, func(t *testing.T, w *podPair, own bool) {
 		revoked := w.openAwkward(issue(w.ca, "alice"))
 		denied := w.openAwkward(issue(w.ca, "bob"))
 		plain := w.openAwkward(nil)
@@ -226,7 +226,7 @@ func TestAFloodOfReportsHidesNoConnection(t *testing.T) {
 	if !process.Full() {
 		t.Skip("set CHANCERY_FULL=1")
 	}
-	eachConfiguration(t, func(t *testing.T, w *world, _ bool) {
+	eachConfiguration(t, func(t *testing.T, w *podPair, _ bool) {
 		const streams = 60
 		bob := issue(w.ca, "bob")
 		long := strings.Repeat("a", 900<<10)
@@ -263,7 +263,7 @@ func TestAFloodOfReportsHidesNoConnection(t *testing.T) {
 // Envoy closes a connection only once its buffer is empty. This client reads no faster than its server writes, so Envoy
 // must add nothing to the buffer after the order.
 func TestASlowReaderLosesItsDownload(t *testing.T) {
-	eachConfiguration(t, func(t *testing.T, w *world, _ bool) {
+	eachConfiguration(t, func(t *testing.T, w *podPair, _ bool) {
 		for p, limit := range map[*pod]string{w.web: "tcp_wmem", w.client: "tcp_rmem"} {
 			must(t, p.inside(func() error { // or the kernel takes Envoy's whole buffer at once
 				return os.WriteFile("/proc/sys/net/ipv4/"+limit, []byte("4096 16384 65536"), 0)
@@ -292,7 +292,7 @@ func TestASlowReaderLosesItsDownload(t *testing.T) {
 
 // A connection keeps the CRLs and filters that it was accepted with, so a client must not save one for later.
 func TestHandshakesCannotBePutOff(t *testing.T) {
-	inWorld(t, func(t *testing.T, w *world) {
+	withPodPair(t, func(t *testing.T, w *podPair) {
 		setPassthrough(w.table, false)
 		w.web.enforce(policy.PeerModes{Mode: policy.Strict})
 		w.web.startGenerated()

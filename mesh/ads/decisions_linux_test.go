@@ -50,7 +50,7 @@ func authorize(name string, action policy.Action, rules ...policy.Rule) func(*po
 }
 
 // serveStreams starts an application whose requests and upgraded connections echo lines until they are closed.
-func (w *world) serveStreams() {
+func (w *podPair) serveStreams() {
 	server := &http.Server{Protocols: new(http.Protocols)}
 	server.Protocols.SetHTTP1(true)
 	server.Protocols.SetUnencryptedHTTP2(true)
@@ -80,7 +80,7 @@ func (w *world) serveStreams() {
 }
 
 // connect dials the web pod's proxy: as a mesh proxy with an identity would, or with nil in plaintext.
-func (w *world) connect(as *trust.Identity, port int, alpn ...string) net.Conn {
+func (w *podPair) connect(as *trust.Identity, port int, alpn ...string) net.Conn {
 	conn := pkitest.Must(w.client.dial(uncaptured, fmt.Sprint(webIP, ":", port)))
 	w.client.t.Cleanup(func() { conn.Close() })
 	if as == nil {
@@ -124,7 +124,7 @@ func (e *echo) next() string {
 	}
 }
 
-func (w *world) openTCP(as *trust.Identity) *echo {
+func (w *podPair) openTCP(as *trust.Identity) *echo {
 	conn := w.connect(as, greeterPort)
 	if got := readLine(conn); got != "hello" {
 		w.client.t.Fatalf("greeting: %s", got)
@@ -134,11 +134,11 @@ func (w *world) openTCP(as *trust.Identity) *echo {
 }
 
 // openHTTP starts an HTTP/2 stream, or upgrades an HTTP/1.1 connection.
-func (w *world) openHTTP(as *trust.Identity, path string, upgrade bool) *echo {
+func (w *podPair) openHTTP(as *trust.Identity, path string, upgrade bool) *echo {
 	return w.streamOn(w.connect(as, streamPort), "http://web"+path, upgrade)
 }
 
-func (w *world) streamOn(conn net.Conn, url string, upgrade bool) *echo {
+func (w *podPair) streamOn(conn net.Conn, url string, upgrade bool) *echo {
 	body, send := io.Pipe()
 	w.client.t.Cleanup(func() { send.Close() })
 	request := pkitest.Must(http.NewRequest("POST", url, body))
@@ -184,7 +184,7 @@ func (p *pod) expectLine(fieldsAndTexts ...string) {
 }
 
 func TestForbiddenConnectionsClose(t *testing.T) {
-	inWorld(t, func(t *testing.T, w *world) {
+	withPodPair(t, func(t *testing.T, w *podPair) {
 		put(w.table, streamService())
 		w.serveStreams()
 		blue := policy.Rule{When: policy.Clause{{
@@ -272,7 +272,7 @@ func TestOpenPlaintextStreamsAreLogged(t *testing.T) {
 	}
 	for name, upgrade := range map[string]bool{"stream": false, "upgrade": true} {
 		t.Run(name, func(t *testing.T) {
-			inWorld(t, func(t *testing.T, w *world) {
+			withPodPair(t, func(t *testing.T, w *podPair) {
 				put(w.table, streamService())
 				w.serveStreams()
 				w.startCaptured()
@@ -299,7 +299,7 @@ func TestOpenPlaintextStreamsAreLogged(t *testing.T) {
 
 // Policies name the application's port, on which the proxy does not listen.
 func TestForbiddenConnectionsCloseWithoutCapture(t *testing.T) {
-	inWorld(t, func(t *testing.T, w *world) {
+	withPodPair(t, func(t *testing.T, w *podPair) {
 		setPassthrough(w.table, false)
 		w.web.startEnvoy(ads.Proxy{
 			Inbound: []ads.Inbound{pkitest.Must(ads.ParseInbound("7306=3306/tcp"))}, NoAccessLog: true,
@@ -332,7 +332,7 @@ func TestForbiddenConnectionsCloseWithoutCapture(t *testing.T) {
 }
 
 func TestDecisionsAreLogged(t *testing.T) {
-	inWorld(t, func(t *testing.T, w *world) {
+	withPodPair(t, func(t *testing.T, w *podPair) {
 		impostor := service("impostor", 2, port(80, mesh.HTTP, web(httpPort, true)))
 		impostor.Identities = []string{id("other")}
 		put(w.table, webService(true), impostor, service("empty", 3, port(80, mesh.HTTP)),

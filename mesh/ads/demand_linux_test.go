@@ -63,7 +63,7 @@ func serviceAt(name, ip string, ports ...mesh.Port) *mesh.Destination {
 }
 
 func TestDestinationsLoadOnDemand(t *testing.T) {
-	inWorld(t, func(t *testing.T, w *world) {
+	withPodPair(t, func(t *testing.T, w *podPair) {
 		w.web.serveMirror()
 		w.web.ip("route add local 10.96.0.0/16 dev lo", "route add local "+publicIP+" dev lo")
 		put(w.table, webService(true),
@@ -142,7 +142,7 @@ func TestDestinationsLoadOnDemand(t *testing.T) {
 }
 
 func TestUnknownDestinationsWaitAndUnusedOnesAreDropped(t *testing.T) {
-	inWorld(t, func(t *testing.T, w *world) {
+	withPodPair(t, func(t *testing.T, w *podPair) {
 		c := w.client
 		w.web.ip("route add local 10.96.0.0/16 dev lo") // plaintext would get an answer
 		meshed := func(name string, n int) *mesh.Destination {

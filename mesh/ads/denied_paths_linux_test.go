@@ -15,7 +15,7 @@ import (
 )
 
 func TestASidecarDeniesEverySpellingOfADeniedPath(t *testing.T) {
-	inWorld(t, func(t *testing.T, w *world) {
+	withPodPair(t, func(t *testing.T, w *podPair) {
 		const address = webIP + ":7000"
 		w.web.serve(":7000", nil, func(out http.ResponseWriter, r *http.Request) {
 			if strings.HasPrefix(path.Clean(r.URL.Path), "/admin") {

@@ -95,7 +95,7 @@ func TestHTTPNeverPassesAsTCP(t *testing.T) {
 		"RTSP":         {"OPTIONS * RTSP/1.0\r\n" + headers},
 		"control":      {"\x00" + request},
 	}
-	inWorld(t, func(t *testing.T, w *world) {
+	withPodPair(t, func(t *testing.T, w *podPair) {
 		w.web.serveLenient(lenientPort)
 		w.web.serveLenient(declaredPort)
 		w.web.serveLenient(namedPort)

@@ -26,7 +26,7 @@ func TestShutdownDoesNotWaitForADeadPeer(t *testing.T) {
 		"TCP, closed window":   {protocol: mesh.TCP},
 		"beside a slow HTTP/2": {protocol: mesh.HTTP, reads: true, slowClient: true},
 	} {
-		t.Run(name, func(t *testing.T) { inWorld(t, c.test) })
+		t.Run(name, func(t *testing.T) { withPodPair(t, c.test) })
 	}
 }
 
@@ -38,7 +38,7 @@ type deadPeer struct {
 	slowClient bool
 }
 
-func (d deadPeer) test(t *testing.T, w *world) {
+func (d deadPeer) test(t *testing.T, w *podPair) {
 	const size, filePort, deadIP = 700_000, 7020, "192.0.2.3"
 	c := w.client
 	address := fmt.Sprint(webIP, ":", filePort)

@@ -45,7 +45,7 @@ func getOn(t *testing.T, c net.Conn, path string, headers ...string) *http.Respo
 func TestShutdownLosesNothing(t *testing.T) {
 	// More than a client's socket takes, and less than Envoy buffers, so that the application can finish and exit.
 	const size, filePort, tcpPort = 700_000, 7020, 7021
-	inWorld(t, func(t *testing.T, w *world) {
+	withPodPair(t, func(t *testing.T, w *podPair) {
 		c := w.client
 		var written sync.WaitGroup
 		app := &http.Server{Protocols: new(http.Protocols)}

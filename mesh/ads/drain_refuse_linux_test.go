@@ -14,7 +14,7 @@ import (
 
 // The pod client is the one that terminates, because no other application listens in it.
 func TestTCPClientsLeaveATerminatingPodThatNoLongerListens(t *testing.T) {
-	inWorld(t, func(t *testing.T, w *world) {
+	withPodPair(t, func(t *testing.T, w *podPair) {
 		terminating := w.client
 		caller := w.web
 		at := func(ip string) mesh.Endpoint { return mesh.Endpoint{Address: ip, Port: greeterPort, MTLS: true} }

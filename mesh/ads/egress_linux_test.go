@@ -18,7 +18,7 @@ import (
 
 // A client that ignores its own permissions keeps one connection to Kuma's egress.
 func TestTheEgressAppliesAPermissionToAPooledConnection(t *testing.T) {
-	inWorld(t, func(t *testing.T, w *world) {
+	withPodPair(t, func(t *testing.T, w *podPair) {
 		permit := func(ip, account string) {
 			d := viaEgress(externalService(ip, httpPort, mesh.HTTP))
 			d.External.Backends[0].Access[0].Peers = []string{id(account)}

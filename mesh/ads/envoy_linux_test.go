@@ -43,10 +43,10 @@ func (p *pod) expectGreeting(uid int, address, want string) {
 	p.expect(address, want, func() string { return p.greeting(uid, address) })
 }
 
-// inWorld runs a test in two new pods, beside other tests.
-func inWorld(t *testing.T, test func(t *testing.T, w *world)) {
+// withPodPair runs a test in two new pods, beside other tests.
+func withPodPair(t *testing.T, test func(t *testing.T, w *podPair)) {
 	t.Parallel()
-	test(t, newWorld(t))
+	test(t, newPodPair(t))
 }
 
 // load repeats a call until the returned function is called, which fails the test if any result was not a good one.
@@ -73,7 +73,7 @@ func load(t *testing.T, call func() string, good ...string) (stop func()) {
 }
 
 func TestModesSwitchWithoutLoss(t *testing.T) {
-	inWorld(t, func(t *testing.T, w *world) {
+	withPodPair(t, func(t *testing.T, w *podPair) {
 		put(w.table, webService(true))
 		w.startCaptured()
 		c := w.client
@@ -149,7 +149,7 @@ func TestModesSwitchWithoutLoss(t *testing.T) {
 }
 
 func TestOutbound(t *testing.T) {
-	inWorld(t, func(t *testing.T, w *world) {
+	withPodPair(t, func(t *testing.T, w *podPair) {
 		c := w.client
 		write := func(name, content string) string {
 			must(t, os.WriteFile(filepath.Join(c.dir, name), []byte(content), 0o644))
@@ -227,7 +227,7 @@ func TestOutbound(t *testing.T) {
 }
 
 // startExplicit starts both proxies without capture. The client's port 7000 leads to shop/web:80.
-func (w *world) startExplicit() {
+func (w *podPair) startExplicit() {
 	w.web.startEnvoy(ads.Proxy{Inbound: []ads.Inbound{pkitest.Must(ads.ParseInbound("7080=8080"))}})
 	w.client.startEnvoy(ads.Proxy{
 		Inbound:  []ads.Inbound{pkitest.Must(ads.ParseInbound("7080=8080"))},
@@ -240,7 +240,7 @@ func (w *world) startExplicit() {
 const explicit = "http://127.0.0.1:7000/"
 
 func TestNewIdentityLosesNoRequest(t *testing.T) {
-	inWorld(t, func(t *testing.T, w *world) {
+	withPodPair(t, func(t *testing.T, w *podPair) {
 		// The service moves between the two pods, each time with its only identity. The client's has no application.
 		at := func(ip, account string) *mesh.Destination {
 			d := service("web", 1, port(80, mesh.HTTP, mesh.Endpoint{Address: ip, Port: 7080, MTLS: true}))
@@ -281,7 +281,7 @@ func allowOnly(account string) func(*policy.Set) {
 }
 
 func TestLastGoodConfigurationStays(t *testing.T) {
-	inWorld(t, func(t *testing.T, w *world) {
+	withPodPair(t, func(t *testing.T, w *podPair) {
 		good := service("web", 1, port(80, mesh.HTTP, web(7080, true)))
 		put(w.table, good)
 		w.startExplicit()
@@ -317,7 +317,7 @@ func TestLastGoodConfigurationStays(t *testing.T) {
 }
 
 func TestPoliciesAndAccessLogs(t *testing.T) {
-	inWorld(t, func(t *testing.T, w *world) {
+	withPodPair(t, func(t *testing.T, w *podPair) {
 		put(w.table, webService(true))
 		w.startCaptured()
 		c := w.client

@@ -11,7 +11,7 @@ import (
 
 // Captured connections reach an external service by its name, whatever address the application resolved.
 func TestExternalServicesByName(t *testing.T) {
-	inWorld(t, func(t *testing.T, w *world) {
+	withPodPair(t, func(t *testing.T, w *podPair) {
 		external := func(name, account string) *mesh.Destination {
 			access := []mesh.AccessRule{{Clients: []mesh.Selector{{ServiceAccount: account}}}}
 			return &mesh.Destination{

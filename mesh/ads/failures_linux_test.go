@@ -81,7 +81,7 @@ func (p *pod) ejected(address string) (n int) {
 }
 
 func TestDeadEndpointsAreAvoidedWithoutTheAgent(t *testing.T) {
-	inWorld(t, func(t *testing.T, w *world) {
+	withPodPair(t, func(t *testing.T, w *podPair) {
 		c := w.client
 		requests := new(atomic.Int32)
 		alive, _ := w.web.serveReplica("192.0.2.11", requests)
@@ -178,7 +178,7 @@ func TestDeadEndpointsAreAvoidedWithoutTheAgent(t *testing.T) {
 }
 
 func TestAServiceRecoversAtOnceAfterAllEndpointsFailed(t *testing.T) {
-	inWorld(t, func(t *testing.T, w *world) {
+	withPodPair(t, func(t *testing.T, w *podPair) {
 		c := w.client
 		at := func(ip string) mesh.Endpoint { return mesh.Endpoint{Address: ip, Port: scriptedPort} }
 		put(w.table, service("web", 1, port(80, mesh.TCP, at("127.0.0.2"), at("127.0.0.3"))))
@@ -194,7 +194,7 @@ func TestAServiceRecoversAtOnceAfterAllEndpointsFailed(t *testing.T) {
 }
 
 func TestTheKubernetesAPIIsReachableInOutages(t *testing.T) {
-	inWorld(t, func(t *testing.T, w *world) {
+	withPodPair(t, func(t *testing.T, w *podPair) {
 		c := w.client
 		const viaService, direct = "https://10.96.0.1/", "https://" + webIP + ":9443/"
 		api := service("", 1, port(443, mesh.TCP, web(bareTLSPort, false)))
@@ -235,7 +235,7 @@ type link struct {
 
 // openLinks starts the proxies, and opens a connection of each kind that leaves or enters a pod. The applications use
 // no keepalive of their own.
-func (w *world) openLinks(t *testing.T) func() []link {
+func (w *podPair) openLinks(t *testing.T) func() []link {
 	const tcpPort, upgradePort, plainPort = 7030, 7031, barePort + 1
 	w.web.ip("route add local " + publicIP + " dev lo")
 	put(w.table, service("web", 1, port(80, mesh.TCP, web(tcpPort, true)), port(81, mesh.HTTP, web(upgradePort, true)),
@@ -282,7 +282,7 @@ func (w *world) openLinks(t *testing.T) func() []link {
 }
 
 func TestEverySocketBetweenPodsIsProbed(t *testing.T) {
-	inWorld(t, func(t *testing.T, w *world) {
+	withPodPair(t, func(t *testing.T, w *podPair) {
 		links := w.openLinks(t)()
 		for _, p := range []*pod{w.client, w.web} {
 			p.expect("the proxy's sockets with a keepalive timer", fmt.Sprint(len(links)), func() string {
@@ -308,7 +308,7 @@ func TestDeadPeersEndConnections(t *testing.T) {
 	if !process.Full() {
 		t.Skip("takes a minute; set CHANCERY_FULL=1")
 	}
-	inWorld(t, func(t *testing.T, w *world) {
+	withPodPair(t, func(t *testing.T, w *podPair) {
 		open := w.openLinks(t)
 		// How long after the cut the applications write. The second is just before the last keepalive probe.
 		writes := map[time.Duration][]link{}
@@ -348,7 +348,7 @@ func TestSilentPeersKeepConnections(t *testing.T) {
 	if !process.Full() {
 		t.Skip("takes over a minute; set CHANCERY_FULL=1")
 	}
-	inWorld(t, func(t *testing.T, w *world) {
+	withPodPair(t, func(t *testing.T, w *podPair) {
 		const silence = 75 * time.Second // longer than any of the timeouts, and than their sum
 		open := w.openLinks(t)
 		idle := open()

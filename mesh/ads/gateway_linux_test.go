@@ -38,12 +38,12 @@ const (
 
 // edge is the pod web as a gateway, with certificates for a.example and b.example. Its client has no proxy.
 type edge struct {
-	*world
+	*podPair
 	set *policy.Set
 }
 
 func newEdge(t *testing.T) *edge {
-	e := &edge{world: newWorld(t)}
+	e := &edge{podPair: newPodPair(t)}
 	must(t, e.web.inside(func() error {
 		return capture.Apply([]netip.Addr{netip.MustParseAddr("192.0.2.99")}, capture.Exclusions{})
 	}))

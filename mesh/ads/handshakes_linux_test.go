@@ -60,7 +60,7 @@ func (a *agent) failures() string {
 }
 
 func TestOutboundHandshakesAreReported(t *testing.T) {
-	test := func(t *testing.T, w *world, proxy ads.Proxy, urls ...string) {
+	test := func(t *testing.T, w *podPair, proxy ads.Proxy, urls ...string) {
 		c := w.client
 		other := pkitest.New(t, "other", nil)
 		var config atomic.Pointer[tls.Config]
@@ -107,14 +107,14 @@ func TestOutboundHandshakesAreReported(t *testing.T) {
 	}
 	t.Parallel()
 	t.Run("explicit", func(t *testing.T) {
-		inWorld(t, func(t *testing.T, w *world) {
+		withPodPair(t, func(t *testing.T, w *podPair) {
 			test(t, w, ads.Proxy{Outbound: []ads.Outbound{
 				pkitest.Must(ads.ParseOutbound("7080=shop/web:80")), pkitest.Must(ads.ParseOutbound("7090=shop/web:90")),
 			}}, "http://127.0.0.1:7080/", "http://127.0.0.1:7090/")
 		})
 	})
 	t.Run("captured", func(t *testing.T) {
-		inWorld(t, func(t *testing.T, w *world) {
+		withPodPair(t, func(t *testing.T, w *podPair) {
 			must(t, w.client.inside(func() error {
 				return capture.Apply([]netip.Addr{netip.MustParseAddr("192.0.2.99")}, capture.Exclusions{})
 			}))
@@ -125,7 +125,7 @@ func TestOutboundHandshakesAreReported(t *testing.T) {
 }
 
 func TestInboundHandshakesAreReported(t *testing.T) {
-	inWorld(t, func(t *testing.T, w *world) {
+	withPodPair(t, func(t *testing.T, w *podPair) {
 		w.web.enforce(policy.PeerModes{Mode: policy.Strict})
 		put(w.table, webService(true))
 		w.startExplicit()

@@ -20,7 +20,7 @@ func (p *pod) awaitTaken() {
 
 // Reports have no headers, so the agent closes the requests that are older than a DENY on one.
 func TestADenialByHeaderClosesOlderStreams(t *testing.T) {
-	inWorld(t, func(t *testing.T, w *world) {
+	withPodPair(t, func(t *testing.T, w *podPair) {
 		put(w.table, streamService())
 		w.serveStreams()
 		w.startCaptured()

@@ -26,13 +26,13 @@ type connections = map[string]*echo
 
 func at(ip string, port int) string { return net.JoinHostPort(ip, fmt.Sprint(port)) }
 
-func (w *world) serverTLS() *tls.Config {
+func (w *podPair) serverTLS() *tls.Config {
 	config := presenting(issue(w.ca, "own"), w.ca)
 	config.ClientAuth = tls.NoClientCert
 	return config
 }
 
-func (w *world) serveSecureStreams() {
+func (w *podPair) serveSecureStreams() {
 	w.web.serve(at("", securePort), w.serverTLS(), func(out http.ResponseWriter, _ *http.Request) {
 		conn, _, _ := http.NewResponseController(out).Hijack()
 		defer conn.Close()
@@ -65,7 +65,9 @@ func leading(d *mesh.Destination, address string, port uint16) *mesh.Destination
 
 func openedAddress(ip string, number uint16, protocol mesh.Protocol) *mesh.Destination {
 	d := opened(ip, number, protocol)
-	d.Outside.Host = ""
+	if d.Outside.Kind == mesh.ByHost {
+		d.Outside = &mesh.Outside{Kind: mesh.ByAddress, AsDialed: true}
+	}
 	d.Addresses = map[string][]netip.Addr{"": {netip.MustParseAddr(ip)}}
 	return d
 }
@@ -92,7 +94,7 @@ func viaEgress(d *mesh.Destination) *mesh.Destination {
 }
 
 // startOutside starts the client's proxy, for which all hosts are at webIP.
-func (w *world) startOutside(hosts ...string) {
+func (w *podPair) startOutside(hosts ...string) {
 	w.serveSecureStreams()
 	dns := w.startEgress(clientIP, "fd00::1")
 	for _, host := range hosts {
@@ -102,7 +104,7 @@ func (w *world) startOutside(hosts ...string) {
 
 // openEveryKind returns connections within the mesh and to the outside, and the destinations that allow the latter.
 // The proxy of web has explicit listeners, and is Kuma's egress.
-func (w *world) openEveryKind() (inside, outside connections, by []*mesh.Destination) {
+func (w *podPair) openEveryKind() (inside, outside connections, by []*mesh.Destination) {
 	c := w.client
 	t := c.t
 	origin := func(d *mesh.Destination) *mesh.Destination {
@@ -148,7 +150,7 @@ func (w *world) openEveryKind() (inside, outside connections, by []*mesh.Destina
 		"inbound HTTP/2":    w.streamOn(w.connect(nil, proxiedHTTP), "http://web", false),
 		"inbound TLS":       webSocket(t, tls.Client(w.connect(nil, 7091), ownTLS), "web"),
 	}
-	application := &world{web: c}
+	application := &podPair{web: c}
 	application.serveStreams()
 	inside["captured inbound"] = w.web.holdHTTP(clientIP, "client")
 
@@ -179,7 +181,7 @@ func (w *world) openEveryKind() (inside, outside connections, by []*mesh.Destina
 }
 
 // drainQuickly makes a changed listener close its connections after a second, instead of ten minutes.
-func (w *world) drainQuickly() {
+func (w *podPair) drainQuickly() {
 	w.client.flags = []string{"--drain-time-s", "1"}
 	w.web.flags = w.client.flags
 }
@@ -190,7 +192,7 @@ func (p *pod) awaitStatus(text string) {
 }
 
 // survive expects connections to outlast three reviews. The end of a younger one shows that orders take effect.
-func (w *world) survive(what string, open connections) {
+func (w *podPair) survive(what string, open connections) {
 	c := w.client
 	c.t.Helper()
 	canary := externalService("240.0.0.9", greeterPort, mesh.TCP)
@@ -208,7 +210,7 @@ func (w *world) survive(what string, open connections) {
 }
 
 // restart replaces agents, which get reports before they get the mesh. It then lacks the withdrawn destinations.
-func (w *world) restart(pods []*pod, withdrawn ...*mesh.Destination) {
+func (w *podPair) restart(pods []*pod, withdrawn ...*mesh.Destination) {
 	before, _ := w.table.Since(0)
 	w.table = new(mesh.Table)
 	for _, p := range pods {
@@ -230,7 +232,7 @@ func (w *world) restart(pods []*pod, withdrawn ...*mesh.Destination) {
 }
 
 func TestEveryAllowedConnectionStaysOpen(t *testing.T) {
-	inWorld(t, func(t *testing.T, w *world) {
+	withPodPair(t, func(t *testing.T, w *podPair) {
 		w.drainQuickly()
 		open, outside, _ := w.openEveryKind()
 		maps.Copy(open, outside)
@@ -251,7 +253,7 @@ func TestEveryAllowedConnectionStaysOpen(t *testing.T) {
 }
 
 func TestAWithdrawalDuringARestartCloses(t *testing.T) {
-	inWorld(t, func(t *testing.T, w *world) {
+	withPodPair(t, func(t *testing.T, w *podPair) {
 		inside, outside, by := w.openEveryKind()
 		w.survive("three reviews", outside)
 		w.restart([]*pod{w.client, w.web}, by...)
@@ -268,7 +270,7 @@ func TestAWithdrawalDuringARestartCloses(t *testing.T) {
 }
 
 func TestOtherHostsOutlastTheLastNameOfTheirPort(t *testing.T) {
-	inWorld(t, func(t *testing.T, w *world) {
+	withPodPair(t, func(t *testing.T, w *podPair) {
 		c := w.client
 		w.drainQuickly()
 		names := []*mesh.Destination{
@@ -298,7 +300,7 @@ func TestOtherHostsOutlastTheLastNameOfTheirPort(t *testing.T) {
 }
 
 func TestAConnectionStaysIfAnotherEntryOpensIt(t *testing.T) {
-	inWorld(t, func(t *testing.T, w *world) {
+	withPodPair(t, func(t *testing.T, w *podPair) {
 		c := w.client
 		before := []*mesh.Destination{
 			opened(publicIP+"/20", streamPort, mesh.HTTP), opened(publicIP+"/20", securePort, mesh.TCP),
@@ -338,7 +340,7 @@ func TestAConnectionStaysIfAnotherEntryOpensIt(t *testing.T) {
 }
 
 func TestAConnectionToThePortsDefaultHostStays(t *testing.T) {
-	inWorld(t, func(t *testing.T, w *world) {
+	withPodPair(t, func(t *testing.T, w *podPair) {
 		entry := opened("api.test", greeterPort, mesh.Unknown)
 		entry.Outside.TakesPort = true
 		put(w.table, entry)
@@ -351,7 +353,7 @@ func TestAConnectionToThePortsDefaultHostStays(t *testing.T) {
 }
 
 func TestAConnectionStaysUntilAServerHasAnswered(t *testing.T) {
-	inWorld(t, func(t *testing.T, w *world) {
+	withPodPair(t, func(t *testing.T, w *podPair) {
 		c := w.client
 		entry := opened("api.test", securePort, mesh.TCP)
 		put(w.table, entry)
@@ -377,7 +379,7 @@ func TestAnHTTPSDownloadOfTwoMinutesCompletes(t *testing.T) {
 	if !process.Full() {
 		t.Skip("set CHANCERY_FULL=1")
 	}
-	inWorld(t, func(t *testing.T, w *world) {
+	withPodPair(t, func(t *testing.T, w *podPair) {
 		const seconds, perSecond = 120, 64 << 10
 		w.web.serve(":443", w.serverTLS(), func(out http.ResponseWriter, _ *http.Request) {
 			for range seconds {

@@ -198,7 +198,7 @@ func TestHTTPPassesAsSent(t *testing.T) {
 		"after CONNECT": {steps: []string{connect("web:80"), "200 ", secret, anything}, want: closed},
 		"with CONNECT":  {steps: []string{connect("web:80") + secret, anything}, want: closed},
 	}
-	inWorld(t, func(t *testing.T, w *world) {
+	withPodPair(t, func(t *testing.T, w *podPair) {
 		const bareScripted, bareExited = bareTLSPort + 1, bareTLSPort + 2
 		app := new(scripted)
 		c := w.client

@@ -108,7 +108,7 @@ func onlyPath(path string) policy.Rule {
 }
 
 func TestALateFirstRequestIsAnswered(t *testing.T) {
-	inWorld(t, func(t *testing.T, w *world) {
+	withPodPair(t, func(t *testing.T, w *podPair) {
 		w.web.serveLate()
 		w.web.serveLenient(lenientPort)
 		put(w.table, service("web", 1, port(81, mesh.Unknown, web(httpPort, true)),
@@ -161,7 +161,7 @@ func TestALateFirstRequestIsAnswered(t *testing.T) {
 
 // enforceAlone restarts the agent of web, gives its proxy a policy, and then stops the agent. Listeners follow a
 // policy a moment after its filters, so it also waits for the chains whose names have these suffixes.
-func (w *world) enforceAlone(edit func(*policy.Set), chains ...string) {
+func (w *podPair) enforceAlone(edit func(*policy.Set), chains ...string) {
 	p := w.web
 	p.stop()
 	p.start(w.table)
@@ -186,7 +186,7 @@ func (w *world) enforceAlone(edit func(*policy.Set), chains ...string) {
 
 // A database may serve its metrics on the port of its own protocol, whose clients keep idle connections in a pool.
 func TestAPortWithTwoProtocolsKeepsItsLateClients(t *testing.T) {
-	inWorld(t, func(t *testing.T, w *world) {
+	withPodPair(t, func(t *testing.T, w *podPair) {
 		l := w.web.listenOn(lenientPort)
 		go func() {
 			for c, err := l.Accept(); err == nil; c, err = l.Accept() {

@@ -15,7 +15,7 @@ import (
 )
 
 func TestTheSmallerLogHasOnlyExceptions(t *testing.T) {
-	inWorld(t, func(t *testing.T, w *world) {
+	withPodPair(t, func(t *testing.T, w *podPair) {
 		put(w.table, webService(true), service("empty", 3, port(80, mesh.HTTP)), service("bare", 4, port(80, mesh.HTTP,
 			web(httpPort, false))))
 		w.web.enforce(policy.PeerModes{Mode: policy.Permissive},

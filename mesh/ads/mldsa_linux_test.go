@@ -12,7 +12,7 @@ import (
 )
 
 // useMLDSA restarts both agents with chains of n ML-DSA certificates under an ML-DSA root.
-func (w *world) useMLDSA(t *testing.T, set mldsa.Parameters, n int) {
+func (w *podPair) useMLDSA(t *testing.T, set mldsa.Parameters, n int) {
 	key := func(s *pkitest.Spec) { s.Key = pkitest.Must(mldsa.GenerateKey(set)) }
 	issuer := pkitest.New(t, "root", nil, key)
 	bundle := pkitest.Must(trust.NewBundle(w.web.identity.ID.Domain(), 2, []*x509.Certificate{issuer.Cert}))
@@ -44,7 +44,7 @@ func TestGeneratedProxiesUseMLDSALeaves(t *testing.T) {
 	}{"65": {mldsa.MLDSA65(), 4}, "87": {mldsa.MLDSA87(), 2}} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			w := newWorld(t)
+			w := newPodPair(t)
 			w.useMLDSA(t, tc.set, tc.chain)
 			put(w.table, webService(true))
 			w.startCaptured()
@@ -64,7 +64,7 @@ func TestGeneratedProxiesUseMLDSALeaves(t *testing.T) {
 }
 
 func TestAProxyGetsTheAlgorithmsForMLDSA(t *testing.T) {
-	inWorld(t, func(t *testing.T, w *world) {
+	withPodPair(t, func(t *testing.T, w *podPair) {
 		put(w.table, webService(true))
 		w.startCaptured()
 		w.client.expectGet(captured, "http://10.96.0.1/", "mtls client")

@@ -59,7 +59,7 @@ type hostPath struct {
 // forward proxy serves the path.
 func (o *own) pathOf(d *mesh.Destination, port uint16) (_ hostPath, socket *corev3.TransportSocket) {
 	p := portOf(d, port)
-	to := hostPath{cluster: clusterName(d.Name, port), guarded: outsideOf(d).Wildcard != ""}
+	to := hostPath{cluster: clusterName(d.Name, port), guarded: outsideOf(d).Kind == mesh.ByWildcard}
 	to.namesServer = to.guarded && startsTLS(d) && p.TLS.SNI == ""
 	switch {
 	case o.passthrough && !altersTraffic(d):

@@ -41,7 +41,7 @@ type outsidePort struct {
 func (o *own) sortOutside() {
 	o.passthrough = o.settings.Passthrough
 	if sidecar := mesh.DecidingSidecar(maps.Values(o.related), o.client); sidecar != nil && o.proxy.captured() {
-		o.passthrough = sidecar.AllowAny
+		o.passthrough = sidecar.Kind == mesh.AllowAny
 	}
 	byPort := map[uint16][]*mesh.Destination{}
 	for _, d := range slices.SortedFunc(maps.Values(o.related), mostSpecific) {
@@ -134,9 +134,9 @@ func (o *own) outsidePort(number uint16, all []*mesh.Destination) *outsidePort {
 		switch {
 		case name == mesh.AnyHost:
 			p.others = blockedCluster
-		case outsideOf(d).Subnet.IsValid():
+		case outsideOf(d).Kind == mesh.BySubnet:
 			p.subnets = append(p.subnets, d)
-		case outsideOf(d).Resolved != "" || (d.External != nil && opaque):
+		case outsideOf(d).Resolved() || (d.External != nil && opaque):
 			p.resolved = append(p.resolved, d)
 		default:
 			p.waits = true // in HTTP and TLS, the client speaks first

@@ -16,10 +16,10 @@ import (
 
 // Envoy would reject a listener with a name twice, and a proxy must ignore the entries of other namespaces.
 func TestOneDestinationGetsEachOutsideName(t *testing.T) {
-	inWorld(t, func(t *testing.T, w *world) {
+	withPodPair(t, func(t *testing.T, w *podPair) {
 		entry := func(namespace, host string, reachable bool) *mesh.Destination {
 			d := &mesh.Destination{
-				Name: namespace + "/istio.entry/" + host, Outside: &mesh.Outside{Namespace: namespace, Host: host},
+				Name: namespace + "/istio.entry/" + host, Outside: &mesh.Outside{Namespace: namespace, Kind: mesh.ByHost, Name: host},
 				Ports: []mesh.Port{{Number: barePort, Protocol: mesh.TCP, TLS: mesh.TLS{Mode: mesh.Disable}}},
 			}
 			if reachable {
@@ -51,10 +51,10 @@ func TestOneDestinationGetsEachOutsideName(t *testing.T) {
 }
 
 func TestPlaintextIsRefusedWhereARuleRequiresTLS(t *testing.T) {
-	inWorld(t, func(t *testing.T, w *world) {
+	withPodPair(t, func(t *testing.T, w *podPair) {
 		refusal := func(namespace, host string, port uint16) *mesh.Destination {
 			return &mesh.Destination{
-				Name: fmt.Sprint("istio.entry/tls-only:", host, "/", port), Outside: &mesh.Outside{TLSOnly: host},
+				Name: fmt.Sprint("istio.entry/tls-only:", host, "/", port), Outside: &mesh.Outside{Kind: mesh.RefusePlaintext, Name: host},
 				Ports: []mesh.Port{{Number: port}},
 				Rules: []mesh.Rule{{Namespaces: []string{namespace}, TLS: mesh.ClosedTLS()}},
 			}

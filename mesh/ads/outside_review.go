@@ -98,7 +98,7 @@ func (o *own) mayOpen(m match, c *connection) bool {
 	// A resolvedCluster reports a destination's name, which has the host as a segment and changes if the entry moves.
 	viaResolved := strings.Contains(c.backend, "/")
 	sameHost := func(d *mesh.Destination) bool {
-		host := cmp.Or(outsideOf(d).Resolved, d.DialedName())
+		host := cmp.Or(outsideOf(d).Name, d.DialedName())
 		return host == c.name || strings.Contains(c.backend+"/", "/"+host+"/")
 	}
 	candidates := p.resolved

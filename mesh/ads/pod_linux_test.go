@@ -52,18 +52,18 @@ type pod struct {
 	flags []string
 }
 
-// world is two connected pods.
-type world struct {
+// podPair is two connected pods.
+type podPair struct {
 	client, web *pod
 	table       *mesh.Table
 	ca          *pkitest.CA
 }
 
-func newWorld(t *testing.T) *world {
+func newPodPair(t *testing.T) *podPair {
 	process.SkipShort(t)
 	testenv.NeedPrivileges(t)
 	testenv.Program(t, "ip")
-	w := &world{table: new(mesh.Table), ca: pkitest.New(t, "root", nil)}
+	w := &podPair{table: new(mesh.Table), ca: pkitest.New(t, "root", nil)}
 	w.client, w.web = w.newPod(t, "client"), w.newPod(t, "web")
 	w.client.ip(fmt.Sprintf("link add eth0 type veth peer name eth0 netns /proc/%d/fd/%d",
 		os.Getpid(), w.web.netns.Fd()))
@@ -75,7 +75,7 @@ func newWorld(t *testing.T) *world {
 	return w
 }
 
-func (w *world) newPod(t *testing.T, account string) *pod {
+func (w *podPair) newPod(t *testing.T, account string) *pod {
 	p := &pod{agent: newAgent(t, w.ca, account, w.table), tool: "envoy"}
 	must(t, onThread(func() (err error) {
 		if err = unix.Unshare(unix.CLONE_NEWNET); err == nil {
@@ -125,7 +125,7 @@ func (p *pod) ip(commands ...string) {
 }
 
 // startCaptured starts both proxies, with traffic capture.
-func (w *world) startCaptured() {
+func (w *podPair) startCaptured() {
 	for p, ips := range map[*pod][2]string{w.client: {clientIP, "fd00::1"}, w.web: {webIP, "fd00::2"}} {
 		must(p.t, p.inside(func() error {
 			node := []netip.Addr{netip.MustParseAddr("192.0.2.99")}
@@ -236,7 +236,7 @@ func readLine(conn net.Conn) string {
 }
 
 // serveApplication starts the servers of the pod web. HTTP answers with how the caller was authenticated.
-func (w *world) serveApplication() {
+func (w *podPair) serveApplication() {
 	listen := func(port int) (l net.Listener) {
 		must(w.web.t, w.web.inside(func() (err error) {
 			l, err = net.Listen("tcp", fmt.Sprint("[::]:", port))

@@ -25,7 +25,7 @@ func putPod(table *mesh.Table, pod *mesh.Pod) {
 }
 
 func TestPodIPsGetMTLSWithThePodsIdentity(t *testing.T) {
-	inWorld(t, func(t *testing.T, w *world) {
+	withPodPair(t, func(t *testing.T, w *podPair) {
 		as := func(account string) *mesh.Pod {
 			return &mesh.Pod{Identities: []string{id(account)}, Except: []uint16{barePort}, TCP: []uint16{greeterPort}}
 		}
@@ -74,7 +74,7 @@ func TestPodIPsGetMTLSWithThePodsIdentity(t *testing.T) {
 }
 
 func TestServicesBehaveAsWithKubeProxy(t *testing.T) {
-	inWorld(t, func(t *testing.T, w *world) {
+	withPodPair(t, func(t *testing.T, w *podPair) {
 		// The pod web stands for several endpoints, and answers with the address that it was reached at.
 		const a, b, v6 = "192.0.2.11", "192.0.2.12", "fd00::2"
 		var many []mesh.Endpoint

@@ -45,7 +45,7 @@ func (p *pod) serveFeed(port int) *atomic.Int32 {
 
 func TestADeniedCallerGetsNoByte(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newPodPair(t)
 	declared := w.web.serveFeed(feedPort)
 	undeclared := w.web.serveFeed(undeclaredFeedPort)
 	put(w.table, service("web", 1, port(90, mesh.TCP, web(feedPort, true)),
@@ -112,7 +112,7 @@ func TestADeniedCallerGetsNoByte(t *testing.T) {
 
 // The precheck must pass all bytes in both directions, and the end of each stream.
 func TestAnAllowedCallerPassesThePrecheck(t *testing.T) {
-	inWorld(t, func(t *testing.T, w *world) {
+	withPodPair(t, func(t *testing.T, w *podPair) {
 		p := w.web
 		setPassthrough(w.table, false)
 		p.serveFeed(feedPort)

@@ -15,7 +15,7 @@ import (
 
 // The pod client stands for the node agent. The program's certificate is for own.example, the proxy's for web.example.
 func TestAProbeReachesTheProgramBehindItsProxy(t *testing.T) {
-	inWorld(t, func(t *testing.T, w *world) {
+	withPodPair(t, func(t *testing.T, w *podPair) {
 		ip := netip.MustParseAddr(webIP)
 		own := w.web.identity
 		must(t, w.web.inside(func() error {

@@ -10,7 +10,7 @@ import (
 )
 
 func TestOtherClustersAreTheLastResort(t *testing.T) {
-	inWorld(t, func(t *testing.T, w *world) {
+	withPodPair(t, func(t *testing.T, w *podPair) {
 		c := w.client
 		local, _ := w.web.serveReplica("192.0.2.11", new(atomic.Int32))
 		remote := web(httpPort, false) // no server can make a proxy use plaintext for it

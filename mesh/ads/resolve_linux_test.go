@@ -44,7 +44,7 @@ func setEgress(table *mesh.Table, passthrough bool) {
 }
 
 // startEgress starts only the client's proxy, with a DNS server and without passthrough.
-func (w *world) startEgress(ips ...string) *process.Nameserver {
+func (w *podPair) startEgress(ips ...string) *process.Nameserver {
 	for _, ip := range []string{secondIP, thirdIP, podIP, linkIP, publicIP} {
 		w.web.ip("addr add " + ip + "/32 dev eth0")
 	}
@@ -76,16 +76,16 @@ func (w *world) startEgress(ips ...string) *process.Nameserver {
 
 // opened returns what an entry opens for a host, a wildcard or a subnet. With the protocol Unknown, clients send no name.
 func opened(host string, number uint16, protocol mesh.Protocol) *mesh.Destination {
-	o := &mesh.Outside{AsDialed: true}
+	o := &mesh.Outside{Name: host, AsDialed: true}
 	switch {
 	case host[0] == '*':
-		o.Wildcard = host
+		o.Kind = mesh.ByWildcard
 	case strings.Contains(host, "/"):
-		o.Subnet = netip.MustParsePrefix(host)
+		o = &mesh.Outside{Kind: mesh.BySubnet, Subnet: netip.MustParsePrefix(host), AsDialed: true}
 	case protocol == mesh.Unknown:
-		o.Resolved = host
+		o.Kind = mesh.ByResolvedAddress
 	default:
-		o.Host = host
+		o.Kind = mesh.ByHost
 	}
 	p := port(number, cmp.Or(protocol, mesh.TCP), mesh.Endpoint{Address: host, Port: number})
 	p.TLS.Mode = mesh.Disable
@@ -119,7 +119,7 @@ func (p *pod) writePEM(name, kind string, der []byte) string {
 }
 
 func TestHostsResolveOnDemand(t *testing.T) {
-	inWorld(t, func(t *testing.T, w *world) {
+	withPodPair(t, func(t *testing.T, w *podPair) {
 		c := w.client
 		verified := mesh.TLS{Mode: mesh.Simple, CAFile: c.writePEM("ca.pem", "CERTIFICATE", w.ca.Cert.Raw)}
 		put(w.table, opened("api.test", httpPort, mesh.HTTP), opened("api.test", tlsPort, mesh.TCP),
@@ -177,7 +177,7 @@ func TestHostsResolveOnDemand(t *testing.T) {
 }
 
 func TestHostsUseThePodsAddressFamily(t *testing.T) {
-	inWorld(t, func(t *testing.T, w *world) {
+	withPodPair(t, func(t *testing.T, w *podPair) {
 		put(w.table, opened("api.test", 9000, mesh.HTTP), opened("db.test", greeterPort, mesh.Unknown))
 		w.web.serve(":9000", nil, func(out http.ResponseWriter, r *http.Request) {
 			fmt.Fprint(out, r.Context().Value(http.LocalAddrContextKey))
@@ -203,7 +203,7 @@ func externalHost(host string, number uint16, protocol mesh.Protocol, account st
 }
 
 func TestTCPNamesAndSubnetsOpenOnlyTheirAddresses(t *testing.T) {
-	inWorld(t, func(t *testing.T, w *world) {
+	withPodPair(t, func(t *testing.T, w *podPair) {
 		c := w.client
 		put(w.table, opened("db.test", greeterPort, mesh.Unknown), opened("cache.test", greeterPort, mesh.Unknown),
 			opened("gone.test", greeterPort, mesh.Unknown),
@@ -260,7 +260,7 @@ func webSocket(t *testing.T, conn net.Conn, host string) *echo {
 }
 
 func TestARemovalClosesOnlyItsConnections(t *testing.T) {
-	inWorld(t, func(t *testing.T, w *world) {
+	withPodPair(t, func(t *testing.T, w *podPair) {
 		c := w.client
 		address := opened("address.test", greeterPort, mesh.TCP)
 		address.Outside = new(mesh.Outside)
@@ -315,7 +315,7 @@ func TestARemovalClosesOnlyItsConnections(t *testing.T) {
 }
 
 func TestAnEntryChangesNothingForOtherHosts(t *testing.T) {
-	inWorld(t, func(t *testing.T, w *world) {
+	withPodPair(t, func(t *testing.T, w *podPair) {
 		c := w.client
 		entry := func(host string) *mesh.Destination {
 			return originating(opened(host, barePort, mesh.HTTP), mesh.TLS{Mode: mesh.Simple, SkipVerify: true})
@@ -351,17 +351,17 @@ func TestAnEntryChangesNothingForOtherHosts(t *testing.T) {
 		await("b.test", "plain")
 		stays("after the last entry")
 
-		put(w.table, &mesh.Destination{Name: "shop/sidecar", Outside: &mesh.Outside{Namespace: "shop", RegistryOnly: true}})
+		put(w.table, &mesh.Destination{Name: "shop/sidecar", Outside: &mesh.Outside{Namespace: "shop", Kind: mesh.RegistryOnly}})
 		await("other.test", "closed")
-		put(w.table, &mesh.Destination{Name: "sidecar", Outside: &mesh.Outside{RegistryOnly: true}})
-		put(w.table, &mesh.Destination{Name: "shop/allow-any", Outside: &mesh.Outside{Namespace: "shop", AllowAny: true}})
+		put(w.table, &mesh.Destination{Name: "sidecar", Outside: &mesh.Outside{Kind: mesh.RegistryOnly}})
+		put(w.table, &mesh.Destination{Name: "shop/allow-any", Outside: &mesh.Outside{Namespace: "shop", Kind: mesh.AllowAny}})
 		w.table.Apply(nil, []string{"shop/sidecar"})
 		await("other.test", "plain")
 	})
 }
 
 func TestClientCertificatesReload(t *testing.T) {
-	inWorld(t, func(t *testing.T, w *world) {
+	withPodPair(t, func(t *testing.T, w *podPair) {
 		c := w.client
 		settings := mesh.TLS{Mode: mesh.Mutual, SANs: []string{"own.example"}, CAFile: c.writePEM("ca.crt", "CERTIFICATE", w.ca.Cert.Raw)}
 		renew := func(account string) {
@@ -400,7 +400,7 @@ func TestClientCertificatesReload(t *testing.T) {
 
 func TestRoutesEndWithTheADSStream(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newPodPair(t)
 	put(w.table, opened("api.test", 80, mesh.HTTP))
 	setEgress(w.table, false)
 	conn := pkitest.Must(grpc.NewClient("unix://"+w.client.socket(), grpc.WithTransportCredentials(insecure.NewCredentials())))
@@ -422,7 +422,7 @@ func TestRoutesEndWithTheADSStream(t *testing.T) {
 }
 
 func TestBlockedCallsExplainThemselves(t *testing.T) {
-	inWorld(t, func(t *testing.T, w *world) {
+	withPodPair(t, func(t *testing.T, w *podPair) {
 		c := w.client
 		expectReason := func(address, host, want string) {
 			conn := c.openAt(address)
@@ -453,7 +453,7 @@ func TestBlockedCallsExplainThemselves(t *testing.T) {
 }
 
 func TestAHostThatTakesItsPortGetsTheRefusedConnections(t *testing.T) {
-	inWorld(t, func(t *testing.T, w *world) {
+	withPodPair(t, func(t *testing.T, w *podPair) {
 		c := w.client
 		taker := func(port uint16) *mesh.Destination {
 			d := opened("pool.test", port, mesh.Unknown)

@@ -47,7 +47,7 @@ func (p *pod) serveFragile(port int, hits *atomic.Int32) {
 
 func TestADeliveredRequestGoesToNoFurtherPod(t *testing.T) {
 	const replicas = 5
-	inWorld(t, func(t *testing.T, w *world) {
+	withPodPair(t, func(t *testing.T, w *podPair) {
 		type variant struct {
 			proxied, http2 bool
 			hits           [replicas]atomic.Int32
@@ -111,7 +111,7 @@ func TestADeliveredRequestGoesToNoFurtherPod(t *testing.T) {
 
 // Until its readiness probe fails, a pod whose application has exited is still preferred, and its proxy still answers.
 func TestARequestThatNoLocalApplicationTakesFailsOver(t *testing.T) {
-	inWorld(t, func(t *testing.T, w *world) {
+	withPodPair(t, func(t *testing.T, w *podPair) {
 		p := port(80, mesh.HTTP, web(exitedPort, true))
 		p.Remote = []mesh.Endpoint{{Address: webIP, Port: httpPort, MTLS: true, Cluster: "west"}}
 		put(w.table, service("web", 1, p))

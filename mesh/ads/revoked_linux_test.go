@@ -13,7 +13,7 @@ import (
 )
 
 // keptConnection returns a function that makes a request on one connection, and returns its status.
-func (w *world) keptConnection(as *trust.Identity) func() string {
+func (w *podPair) keptConnection(as *trust.Identity) func() string {
 	conn := w.connect(as, proxiedHTTP)
 	responses := bufio.NewReader(conn)
 	return func() string {
@@ -30,7 +30,7 @@ func (w *world) keptConnection(as *trust.Identity) func() string {
 
 // The proxy has no CRLs here, as under an external root without siblings. test/e2e has the table of all revocations.
 func TestARevokedClientGetsNoRequestThroughWithoutCRLs(t *testing.T) {
-	inWorld(t, func(t *testing.T, w *world) {
+	withPodPair(t, func(t *testing.T, w *podPair) {
 		setPassthrough(w.table, false)
 		w.serveStreams()
 		w.web.startGenerated()

@@ -86,7 +86,7 @@ func openings() []string {
 func TestNoFirstLineCarriesHTTPToRealServers(t *testing.T) {
 	const last = "Host: web\r\nConnection: close\r\nX-Forwarded-Client-Cert: forged\r\n\r\n"
 	const second = "Host: web\r\nConnection: keep-alive\r\n\r\nGET /admin HTTP/1.1\r\n" + last
-	inWorld(t, func(t *testing.T, w *world) {
+	withPodPair(t, func(t *testing.T, w *podPair) {
 		w.web.startRealServers()
 		setPassthrough(w.table, true)
 		w.web.enforce(policy.PeerModes{Mode: policy.Strict})

@@ -28,7 +28,7 @@ import (
 const metricsURL = "http://" + webIP + ":15021/metrics"
 
 // startWithMetrics is startCaptured for proxies that serve metrics.
-func (w *world) startWithMetrics() {
+func (w *podPair) startWithMetrics() {
 	for p, ip := range map[*pod]string{w.client: clientIP, w.web: webIP} {
 		must(p.t, p.inside(func() error {
 			return capture.Apply([]netip.Addr{netip.MustParseAddr("192.0.2.99")}, capture.Exclusions{})
@@ -73,7 +73,7 @@ func newIssuer() (func(*policy.Set), func(subject string) string) {
 }
 
 func TestTokenPrincipalIsLogged(t *testing.T) {
-	inWorld(t, func(t *testing.T, w *world) {
+	withPodPair(t, func(t *testing.T, w *podPair) {
 		verify, sign := newIssuer()
 		_, forge := newIssuer()
 		put(w.table, webService(true))
@@ -104,7 +104,7 @@ func TestTokenPrincipalIsLogged(t *testing.T) {
 
 func TestMetricsCountByPeer(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newPodPair(t)
 	c := w.client
 	strict := policy.PeerModes{Mode: policy.Strict}
 	verify, _ := newIssuer()
@@ -162,7 +162,7 @@ func TestMetricsCountByPeer(t *testing.T) {
 
 func TestMetricsNameNoUnverifiedServer(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newPodPair(t)
 	d := webService(true)
 	d.Identities = []string{id("other")}
 	put(w.table, d)
@@ -178,7 +178,7 @@ func TestMetricsNameNoUnverifiedServer(t *testing.T) {
 func TestPrometheusScrapesAStrictProxy(t *testing.T) {
 	t.Parallel()
 	bin := filepath.Join(process.Tool(t, "prometheus"), "usr/bin")
-	w := newWorld(t)
+	w := newPodPair(t)
 	c := w.client
 	put(w.table, webService(true))
 	setPassthrough(w.table, true)
@@ -228,7 +228,7 @@ func TestPrometheusScrapesAStrictProxy(t *testing.T) {
 }
 
 func TestMetricsHideTheAdminInterface(t *testing.T) {
-	inWorld(t, func(t *testing.T, w *world) {
+	withPodPair(t, func(t *testing.T, w *podPair) {
 		c := w.client
 		put(w.table, webService(true))
 		w.startWithMetrics()
@@ -260,7 +260,7 @@ func TestMetricsAreBounded(t *testing.T) {
 	}
 	t.Parallel()
 	const limit, peers = 2000, 2010
-	w := newWorld(t)
+	w := newPodPair(t)
 	put(w.table, webService(true))
 	w.web.enforce(policy.PeerModes{Mode: policy.Strict}, authorize("no-alice", policy.Deny, fromAccount("alice")))
 	w.startWithMetrics()

@@ -35,7 +35,7 @@ func (m *manualTopics) answer(ip string, all ...*mesh.Destination) {
 }
 
 func TestAddressesWaitForAServersAnswer(t *testing.T) {
-	inWorld(t, func(t *testing.T, w *world) {
+	withPodPair(t, func(t *testing.T, w *podPair) {
 		c := w.client
 		w.web.ip("route add local 10.96.0.0/15 dev lo") // plaintext would get an answer
 		meshed := func(name string, n int) *mesh.Destination {

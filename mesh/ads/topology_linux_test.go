@@ -11,7 +11,7 @@ import (
 )
 
 func TestTopologyHintsAreFollowed(t *testing.T) {
-	inWorld(t, func(t *testing.T, w *world) {
+	withPodPair(t, func(t *testing.T, w *podPair) {
 		c := w.client
 		requests := new(atomic.Int32)
 		onNode, _ := w.web.serveReplica("192.0.2.11", requests)
@@ -70,7 +70,7 @@ func TestTopologyHintsAreFollowed(t *testing.T) {
 }
 
 func TestALargeServiceLoadsOnlyTheDialedEndpoint(t *testing.T) {
-	inWorld(t, func(t *testing.T, w *world) {
+	withPodPair(t, func(t *testing.T, w *podPair) {
 		endpoints := []mesh.Endpoint{web(httpPort, true)}
 		for i := range 6000 {
 			ip := fmt.Sprint("10.2.", i/250, ".", i%250)

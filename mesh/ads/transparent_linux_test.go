@@ -243,7 +243,7 @@ var silentWorkloads = []workload{
 }
 
 // startForWorkloads starts both proxies, and returns the host that leads through them to the servers' ports.
-func (w *world) startForWorkloads(capture bool) (host string) {
+func (w *podPair) startForWorkloads(capture bool) (host string) {
 	const shift = 100 // from an application's port to its explicit listener
 	d := service("web", 1)
 	var client, server ads.Proxy
@@ -279,12 +279,12 @@ func TestWorkloadsBehaveAsWithoutProxies(t *testing.T) {
 	for _, form := range sized([]string{"captured"}, []string{"captured", "explicit"}) {
 		t.Run(form, func(t *testing.T) {
 			t.Parallel()
-			compareWorkloads(t, newWorld(t), form == "captured")
+			compareWorkloads(t, newPodPair(t), form == "captured")
 		})
 	}
 }
 
-func compareWorkloads(t *testing.T, w *world, capture bool) {
+func compareWorkloads(t *testing.T, w *podPair, capture bool) {
 	servers := serveWorkloads(w.web)
 	host := w.startForWorkloads(capture)
 	run := func(x workload, limit time.Duration, from *pod, host string) string {

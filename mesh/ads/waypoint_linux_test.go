@@ -82,7 +82,7 @@ func behindWaypoint(name string, n int) *mesh.Destination {
 }
 
 func TestWaypointEnforcesPolicies(t *testing.T) {
-	inWorld(t, func(t *testing.T, w *world) {
+	withPodPair(t, func(t *testing.T, w *podPair) {
 		p := w.client
 		w.serveStreams()
 		guarded := behindWaypoint("web", 1)
@@ -169,7 +169,7 @@ func TestWaypointEnforcesPolicies(t *testing.T) {
 
 // The test runs alone, because Envoy opens over a thousand streams at once.
 func TestWaypointReportsServicesBeyondItsLimit(t *testing.T) {
-	w := newWorld(t)
+	w := newPodPair(t)
 	p := w.client
 	setEgress(w.table, true)
 	var all []*mesh.Destination
@@ -199,7 +199,7 @@ func TestWaypointReportsServicesBeyondItsLimit(t *testing.T) {
 
 func TestAWaypointServesWithAFindingUntilItIsGuarded(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newPodPair(t)
 	p := w.client
 	var installerRuns atomic.Bool
 	p.stop()
@@ -226,7 +226,7 @@ func TestAWaypointServesWithAFindingUntilItIsGuarded(t *testing.T) {
 }
 
 func TestWaypointServesThePodsThatUseIt(t *testing.T) {
-	inWorld(t, func(t *testing.T, w *world) {
+	withPodPair(t, func(t *testing.T, w *podPair) {
 		p := w.client
 		w.serveStreams()
 		pods := &mesh.Destination{Name: "shop/pods:wp", Waypoints: []string{"wp"}}
@@ -287,7 +287,7 @@ func TestWaypointServesThePodsThatUseIt(t *testing.T) {
 
 // Its client's ztunnel chooses a cluster only for a new connection.
 func TestWaypointClosesConnectionsToAGlobalServiceWithoutBackends(t *testing.T) {
-	w := newWorld(t)
+	w := newPodPair(t)
 	p := w.client
 	global := func(ready bool) *mesh.Destination {
 		d := behindWaypoint("open", 2)

@@ -65,7 +65,7 @@ func try(t *testing.T, sets []*policy.Set) (string, error) {
 
 func tryOn(t *testing.T, tool string, sets []*policy.Set) (string, error) {
 	t.Helper()
-	w := &world{dir: t.TempDir(), http: "127.0.0.1:1", tcp: "127.0.0.1:2"}
+	w := &protectedWorkload{dir: t.TempDir(), http: "127.0.0.1:1", tcp: "127.0.0.1:2"}
 	var listeners []*listenerv3.Listener
 	clusters := map[string]json.RawMessage{}
 	for i, set := range sets {
@@ -99,7 +99,7 @@ func tryOn(t *testing.T, tool string, sets []*policy.Set) (string, error) {
 }
 
 // byName returns a listener with c's extensions inlined where Envoy would load them over ECDS.
-func byName(t *testing.T, w *world, c *envoy.Config, i int) *listenerv3.Listener {
+func byName(t *testing.T, w *protectedWorkload, c *envoy.Config, i int) *listenerv3.Listener {
 	t.Helper()
 	e, err := policy.NewEffective(&policy.Set{Workload: httpbin, Mesh: mesh, Peer: policy.PeerModes{Mode: policy.Permissive}})
 	if err != nil {
@@ -151,7 +151,7 @@ func withExtensions(t *testing.T, l *listenerv3.Listener, c *envoy.Config) {
 	}
 }
 
-func (w *world) validate(t *testing.T, tool string, listeners []*listenerv3.Listener, clusters map[string]json.RawMessage) (string, error) {
+func (w *protectedWorkload) validate(t *testing.T, tool string, listeners []*listenerv3.Listener, clusters map[string]json.RawMessage) (string, error) {
 	t.Helper()
 	var of []json.RawMessage
 	for _, c := range clusters {

@@ -70,7 +70,7 @@ func TestChains(t *testing.T) {
 		{policy.Disable, envoy.ProtocolAuto, map[string]string{"plain": "http", "mesh http": "-", "mesh tcp": "-", "mtls no alpn": "-", "mtls http": "-",
 			"tls no cert": "-", "mesh, no cert": "-"}},
 	}
-	w := newWorld(t)
+	w := newProtectedWorkload(t)
 	var listeners []*listenerv3.Listener
 	for _, c := range cases {
 		set := &policy.Set{Workload: httpbin, Mesh: mesh, Peer: policy.PeerModes{Mode: c.mode}}
@@ -100,7 +100,7 @@ func TestChains(t *testing.T) {
 }
 
 // listener compiles a listener for the set on a free port.
-func (w *world) listener(t *testing.T, set *policy.Set, o envoy.ListenerOptions) *listenerv3.Listener {
+func (w *protectedWorkload) listener(t *testing.T, set *policy.Set, o envoy.ListenerOptions) *listenerv3.Listener {
 	t.Helper()
 	e, err := policy.NewEffective(set)
 	if err != nil {
@@ -120,7 +120,7 @@ func addressOf(l *listenerv3.Listener) string {
 	return fmt.Sprintf("%s:%d", a.GetAddress(), a.GetPortValue())
 }
 
-func (w *world) dial(address, client string) (net.Conn, error) {
+func (w *protectedWorkload) dial(address, client string) (net.Conn, error) {
 	c := clients[client]
 	d := net.Dialer{Timeout: 10 * time.Second}
 	if !c.tls {
@@ -134,7 +134,7 @@ func (w *world) dial(address, client string) (net.Conn, error) {
 }
 
 // ask connects as the named client, and returns the workload's response, or "-" on failure.
-func (w *world) ask(address, client string, isHTTP bool) (string, error) {
+func (w *protectedWorkload) ask(address, client string, isHTTP bool) (string, error) {
 	if isHTTP {
 		h := &http.Client{Timeout: 10 * time.Second, Transport: &http.Transport{
 			DisableKeepAlives: true,
@@ -173,7 +173,7 @@ func (w *world) ask(address, client string, isHTTP bool) (string, error) {
 
 // TestVersions checks that TLS versions below 1.2 are refused, and those below 1.3 if Min13 is set.
 func TestVersions(t *testing.T) {
-	w := newWorld(t)
+	w := newProtectedWorkload(t)
 	set := &policy.Set{Workload: httpbin, Mesh: mesh, Peer: policy.PeerModes{Mode: policy.Strict}}
 	both := w.listener(t, set, envoy.ListenerOptions{Protocol: envoy.ProtocolHTTP, Upstream: "workload-http"})
 	newer := w.listener(t, set, envoy.ListenerOptions{Protocol: envoy.ProtocolHTTP, Upstream: "workload-http", TLS: envoy.InboundTLS{Min13: true}})

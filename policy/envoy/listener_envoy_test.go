@@ -32,8 +32,8 @@ import (
 	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
-// world is an issuer, a workload behind Envoy, and a client of the mesh.
-type world struct {
+// protectedWorkload is an issuer, a workload behind Envoy, and a client of the mesh.
+type protectedWorkload struct {
 	dir    string
 	roots  *x509.CertPool
 	client tls.Certificate
@@ -44,9 +44,9 @@ type world struct {
 	bundle []byte
 }
 
-func newWorld(t *testing.T) *world {
+func newProtectedWorkload(t *testing.T) *protectedWorkload {
 	t.Helper()
-	w := &world{dir: t.TempDir(), roots: x509.NewCertPool()}
+	w := &protectedWorkload{dir: t.TempDir(), roots: x509.NewCertPool()}
 	w.caKey = newKey(t)
 	template := &x509.Certificate{
 		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: "root"}, IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign,
@@ -74,7 +74,7 @@ func newKey(t *testing.T) *ecdsa.PrivateKey {
 	return pkitest.NewKey()
 }
 
-func (w *world) issue(t *testing.T, id string) tls.Certificate {
+func (w *protectedWorkload) issue(t *testing.T, id string) tls.Certificate {
 	t.Helper()
 	u, err := url.Parse(id)
 	if err != nil {
@@ -93,7 +93,7 @@ func (w *world) issue(t *testing.T, id string) tls.Certificate {
 }
 
 // secrets writes the secrets that an agent would serve, as files for Envoy's file-based SDS.
-func (w *world) secrets(t *testing.T, server tls.Certificate) {
+func (w *protectedWorkload) secrets(t *testing.T, server tls.Certificate) {
 	t.Helper()
 	key, err := x509.MarshalPKCS8PrivateKey(server.PrivateKey)
 	if err != nil {
@@ -117,7 +117,7 @@ func (w *world) secrets(t *testing.T, server tls.Certificate) {
 	}
 }
 
-func (w *world) write(t *testing.T, name string, v any) string {
+func (w *protectedWorkload) write(t *testing.T, name string, v any) string {
 	t.Helper()
 	b, err := json.Marshal(v)
 	if err != nil {
@@ -131,7 +131,7 @@ func (w *world) write(t *testing.T, name string, v any) string {
 }
 
 // fromFiles makes the filter chains read their secrets from files instead of an agent. Envoy needs one file per secret.
-func (w *world) fromFiles(t *testing.T, l *listenerv3.Listener) {
+func (w *protectedWorkload) fromFiles(t *testing.T, l *listenerv3.Listener) {
 	t.Helper()
 	for _, c := range l.FilterChains {
 		if c.TransportSocket == nil {
@@ -160,7 +160,7 @@ func (w *world) fromFiles(t *testing.T, l *listenerv3.Listener) {
 
 // workload responds to HTTP with "http". On its TCP port it responds with "tls" if the client starts a TLS handshake,
 // and with "plain" otherwise.
-func (w *world) workload(t *testing.T, cert tls.Certificate) {
+func (w *protectedWorkload) workload(t *testing.T, cert tls.Certificate) {
 	t.Helper()
 	listen := func() net.Listener {
 		l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -227,7 +227,7 @@ func (a *again) Read(b []byte) (int, error) {
 }
 
 // bootstrap builds an Envoy bootstrap config with the listeners, the workload's clusters and any extra clusters.
-func (w *world) bootstrap(t *testing.T, listeners []*listenerv3.Listener, clusters ...json.RawMessage) string {
+func (w *protectedWorkload) bootstrap(t *testing.T, listeners []*listenerv3.Listener, clusters ...json.RawMessage) string {
 	t.Helper()
 	var ls []json.RawMessage
 	for _, l := range listeners {
@@ -259,7 +259,7 @@ func (w *world) bootstrap(t *testing.T, listeners []*listenerv3.Listener, cluste
 }
 
 // start starts an Envoy and waits until its listeners accept connections.
-func (w *world) start(t *testing.T, listeners []*listenerv3.Listener, clusters ...json.RawMessage) {
+func (w *protectedWorkload) start(t *testing.T, listeners []*listenerv3.Listener, clusters ...json.RawMessage) {
 	t.Helper()
 	adminFile := filepath.Join(w.dir, "admin")
 	p := process.StartEnvoy(t, process.Tool(t, "envoy"), w.bootstrap(t, listeners, clusters...),

@@ -80,7 +80,7 @@ func inboundAuthorization(name string, action policy.Action, provider string, ru
 // extensions that an agent serves, which can call only one provider: the matches of the others are denied. "a" and
 // "a-b" are distinct.
 func TestProviders(t *testing.T) {
-	w := newWorld(t)
+	w := newProtectedWorkload(t)
 	a := serve(t)
 	b := serve(t)
 	m := mesh
@@ -152,7 +152,7 @@ func TestProviders(t *testing.T) {
 
 // A proxy can have a CUSTOM policy's rules while its ext_authz filter is still the placeholder.
 func TestThePlaceholderProviderDenies(t *testing.T) {
-	w := newWorld(t)
+	w := newProtectedWorkload(t)
 	m := mesh
 	m.Providers = map[string]policy.Provider{"a": {Type: "grpc", Service: "a.x", Port: 1}}
 	l := w.listener(t, &policy.Set{Workload: httpbin, Mesh: mesh, Peer: policy.PeerModes{Mode: policy.Permissive}},
@@ -196,7 +196,7 @@ func statusOf(t *testing.T, address, path string, header http.Header) int {
 // TestUnknownKeys checks that, if an issuer's JWKS is missing, empty or malformed, Envoy still loads the config,
 // rejects tokens, and allows requests without one.
 func TestUnknownKeys(t *testing.T) {
-	w := newWorld(t)
+	w := newProtectedWorkload(t)
 	keys := []string{"", "no json", `{"keys":[]}`, `{"keys":[{"kty":"RSA"},{"kty":"?"},{"kty":"EC","crv":"P-256","x":"AA","y":"AA"},3]}`}
 	var listeners []*listenerv3.Listener
 	for _, k := range keys {
@@ -225,7 +225,7 @@ func TestUnknownKeys(t *testing.T) {
 // peers without an identity on STRICT ports. Options.Port overrides the port that Envoy listens on. Before policies are
 // known, everything is denied.
 func TestD26PeerInRBAC(t *testing.T) {
-	w := newWorld(t)
+	w := newProtectedWorkload(t)
 	ref := policy.Ref{Kind: "PeerAuthentication", Namespace: "foo", Name: "peer"}
 	modes := policy.PeerModes{Mode: policy.Strict, From: &ref, Ports: map[uint16]policy.Mode{81: policy.Permissive, 82: policy.Strict}, PortsFrom: &ref}
 	e, err := policy.NewEffective(&policy.Set{Workload: httpbin, Mesh: mesh, Peer: modes})
@@ -271,7 +271,7 @@ func TestD26PeerInRBAC(t *testing.T) {
 // TestPortOfWorkload checks that port rules match ListenerOptions.Port, the workload's port, rather than the port that
 // Envoy listens on.
 func TestPortOfWorkload(t *testing.T) {
-	w := newWorld(t)
+	w := newProtectedWorkload(t)
 	rules := []policy.Rule{{To: []policy.Clause{{{Field: policy.FieldPort, Values: []policy.Value{{Type: policy.Port, Number: 80}}}}}}}
 	set := &policy.Set{Workload: httpbin, Mesh: mesh, Peer: policy.PeerModes{Mode: policy.Permissive},
 		Authorizations: []*policy.Authorization{inboundAuthorization("deny", policy.Deny, "", rules)}}
@@ -288,7 +288,7 @@ func TestPortOfWorkload(t *testing.T) {
 // TestServerFirst checks that a denied client receives nothing from a server-first workload unless ServerFirst is set,
 // and that an allowed client receives everything.
 func TestServerFirst(t *testing.T) {
-	w := newWorld(t)
+	w := newProtectedWorkload(t)
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

@@ -147,13 +147,13 @@ func tokens(t testing.TB, issuer string, keys []*signer) map[string]string {
 	return all
 }
 
-// world has the rules and tokens with which Envoy and the verifier are compared.
-type world struct {
+// tokenCases has the rules and tokens with which Envoy and the verifier are compared.
+type tokenCases struct {
 	rules  map[string][]policy.JWTRule
 	tokens map[string]map[string]string // by issuer and name
 }
 
-func newWorld(t testing.TB) *world {
+func newTokenCases(t testing.TB) *tokenCases {
 	rs := key(t, "RS256", "r")
 	rs384 := key(t, "RS384", "r384")
 	ps := key(t, "PS256", "p")
@@ -168,7 +168,7 @@ func newWorld(t testing.TB) *world {
 	k1 := keySet(t, rs.with("alg", "RS256"), ps, es.with("use", "sig"))
 	k2 := keySet(t, twos...)
 	k3 := keySet(t, threes...)
-	w := &world{tokens: map[string]map[string]string{one: tokens(t, one, ones), two: tokens(t, two, twos), three: tokens(t, three, threes)}}
+	w := &tokenCases{tokens: map[string]map[string]string{one: tokens(t, one, ones), two: tokens(t, two, twos), three: tokens(t, three, threes)}}
 	w.tokens[""] = maps.Clone(w.tokens[one]) // for the rules without an issuer
 	delete(w.tokens[""], "payload null")     // Envoy takes it for a token without claims; the verifier is stricter
 	plain := func(issuer, keys string) policy.JWTRule { return policy.JWTRule{Issuer: issuer, JWKS: keys} }
@@ -217,7 +217,7 @@ func newWorld(t testing.TB) *world {
 }
 
 // request returns a random request with tokens in various locations, and a description of it.
-func (w *world) request(rng *rand.Rand, rules []policy.JWTRule) (*policy.Request, string) {
+func (w *tokenCases) request(rng *rand.Rand, rules []policy.JWTRule) (*policy.Request, string) {
 	r := &policy.Request{Method: "GET", Host: "app", Path: "/x", Headers: map[string][]string{}}
 	var what []string
 	var params, cookies []string
@@ -294,7 +294,7 @@ const requests = 5000
 // TestAgreesWithEnvoy checks that Envoy's jwt_authn filter and the verifier accept and reject the same requests, with
 // the same status, claims and forwarded headers.
 func TestAgreesWithEnvoy(t *testing.T) {
-	w := newWorld(t)
+	w := newTokenCases(t)
 	p := startProxies(t, w.rules)
 	verifiers := map[string]*jwt.Verifier{}
 	for name, rules := range w.rules {

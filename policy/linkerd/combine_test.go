@@ -11,11 +11,11 @@ import (
 )
 
 func TestOwnersAndSeveralAuthentications(t *testing.T) {
-	owned := func(w *world, kind string) {
+	owned := func(w *podScenario, kind string) {
 		w.pod(fmt.Sprintf("{metadata: {ownerReferences: [{kind: %s, name: web, controller: true}]}}", kind))
 	}
 	runRows(t, []row{
-		{"DaemonSets and Jobs", linkerd.Config{ExtendedTargets: true}, func(w *world) {
+		{"DaemonSets and Jobs", linkerd.Config{ExtendedTargets: true}, func(w *podScenario) {
 			daemons := w.apply(authorize("a", "{group: apps, kind: DaemonSet, name: web}", byProm))
 			w.apply(authorize("b", "{group: batch, kind: Job, name: web}", byWeb),
 				authorize("c", "{group: batch, kind: Job, name: other}"))
@@ -28,7 +28,7 @@ func TestOwnersAndSeveralAuthentications(t *testing.T) {
 			owned(w, "Job")
 			w.expect("W", "M U")
 		}},
-		{name: "identities", run: func(w *world) {
+		{name: "identities", run: func(w *podScenario) {
 			w.apply(srv, anyone, identities("tls", `"*.emoji`+local+`", "*.west.example.com", spiffe://root.test/vm1`),
 				identities("some", `web.emoji`+local+`, prom.viz`+local+`, "*.example.com"`),
 				authorize("ap", toSrv, byTLS, byAnyone, ref("MeshTLSAuthentication", "some")))
@@ -36,13 +36,13 @@ func TestOwnersAndSeveralAuthentications(t *testing.T) {
 			w.emits(func() { w.apply(identities("some", "spiffe://root.test/vm1")) })
 			w.expect("S", "M W G U vm10")
 		}},
-		{name: "networks", run: func(w *world) {
+		{name: "networks", run: func(w *podScenario) {
 			w.apply(srv, networks("net", "{cidr: 10.0.0.0/8, except: [10.1.0.5]}"),
 				networks("other", "{cidr: 10.1.0.0/16, except: [10.1.0.7]}, {cidr: 8.0.0.0/8}"),
 				authorize("ap", toSrv, byNet, ref("NetworkAuthentication", "other")))
 			w.expect("W S", "M U G X")
 		}},
-		{name: "nothing in common", run: func(w *world) {
+		{name: "nothing in common", run: func(w *podScenario) {
 			w.apply(srv, networks("net", "{cidr: 10.0.0.0/8}"), networks("other", "{cidr: 8.0.0.0/8}"))
 			for _, required := range [][]string{{byNet, ref("NetworkAuthentication", "other")}, {byWeb, byProm}} {
 				w.mentions(w.status(w.apply(authorize("ap", toSrv, required...))).Warnings, "no client satisfies")
@@ -54,7 +54,7 @@ func TestOwnersAndSeveralAuthentications(t *testing.T) {
 
 // Whether a SPIFFE ID is a service account's depends on the trust domains, which a migration changes.
 func TestCombinedIDsFollowTheTrustDomains(t *testing.T) {
-	w := newWorld(t, nil, linkerd.Config{})
+	w := newPodScenario(t, nil, linkerd.Config{})
 	w.apply(srv, identities("tls", "spiffe://root.test/ns/emoji/sa/web"), authorize("ap", toSrv, byTLS, byWeb))
 	w.expect("", "foreign W")
 	w.emits(func() { w.attacher.SetMesh(policy.Mesh{TrustDomains: []string{"cluster.local", "root.test"}}) })
@@ -68,7 +68,7 @@ func TestSeveralAuthenticationsAdmitWhatEachAdmits(t *testing.T) {
 	}
 	outcomes := map[bool]int{}
 	for range 200 {
-		w := newWorld(t, nil, linkerd.Config{})
+		w := newPodScenario(t, nil, linkerd.Config{})
 		w.apply(srv)
 		var required []string
 		for i := range 2 + random.IntN(3) {
@@ -112,7 +112,7 @@ func TestSeveralAuthenticationsAdmitWhatEachAdmits(t *testing.T) {
 }
 
 func TestCombiningIsLimited(t *testing.T) {
-	w := newWorld(t, nil, linkerd.Config{})
+	w := newPodScenario(t, nil, linkerd.Config{})
 	list := "{cidr: 10.1.0.5}"
 	for i := range 399 {
 		list += fmt.Sprintf(", {cidr: 'fd00::%x'}", i)

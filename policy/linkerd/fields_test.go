@@ -127,7 +127,7 @@ func TestEveryFieldIsClassified(t *testing.T) {
 						t.Error("it has no effect, or no sample")
 					}
 				case kind == "Server":
-					w := newWorld(t, nil, linkerd.Config{})
+					w := newPodScenario(t, nil, linkerd.Config{})
 					w.apply(object(kind, "srv", "externalWorkloadSelector: "+selector+", port: 8080"))
 					w.expect("U", "")
 				default:
@@ -177,7 +177,7 @@ func testRouteField(t *testing.T, kind, path string, class fields.Class) {
 	if strings.HasSuffix(kind, "GRPCRoute") {
 		protocol = "gRPC"
 	}
-	w := newWorld(t, nil, linkerd.Config{}).sending("POST /a/b")
+	w := newPodScenario(t, nil, linkerd.Config{}).sending("POST /a/b")
 	w.apply(server("srv", "accessPolicy: all-unauthenticated, proxyProtocol: "+protocol))
 	o := w.put(object(kind, "r", top+"parentRefs: ["+toSrv+"], rules: [{"+rule+"}]"))
 	e := w.effective(w.set())
@@ -210,8 +210,8 @@ func TestEveryAnnotationIsClassified(t *testing.T) {
 		timeout.linkerd.io/response`, "")
 	table.Check(t, fields.File(t, "testdata/fields/annotations.txt"))
 	for key, value := range values {
-		onPod := newWorld(t, nil, linkerd.Config{})
-		onNamespace := newWorld(t, nil, linkerd.Config{})
+		onPod := newPodScenario(t, nil, linkerd.Config{})
+		onNamespace := newPodScenario(t, nil, linkerd.Config{})
 		onPod.annotate(strings.TrimPrefix(key, "config.linkerd.io/"), value)
 		onNamespace.apply(namespace("emoji", key+": "+value))
 		if want := onPod.set().Ports; len(want) == 0 || !reflect.DeepEqual(onNamespace.set().Ports, want) {

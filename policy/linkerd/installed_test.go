@@ -25,7 +25,7 @@ func installed(t *testing.T, values string) linkerd.Installed {
 }
 
 // inherit gives the pod a Linkerd proxy of an installation.
-func (w *world) inherit(in linkerd.Installed) {
+func (w *podScenario) inherit(in linkerd.Installed) {
 	w.workload.Pod = w.parser.Linkerd.Inherit(*w.workload.Pod, in)
 	w.follow()
 }
@@ -72,7 +72,7 @@ func TestProxiesInheritUnsetSettings(t *testing.T) {
 			pod: probed, request: "GET /ready", allowed: "U", denied: "X"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			w := newWorld(t, nil, c.config)
+			w := newPodScenario(t, nil, c.config)
 			w.apply(c.objects...)
 			if c.pod != "" {
 				w.pod(c.pod)
@@ -96,7 +96,7 @@ func TestAnUnknownInstallationRelaxesNothing(t *testing.T) {
 		{"", "", "", "U X", ""},
 		{"deny", "", opened, "U X", ""},
 	} {
-		w := newWorld(t, nil, linkerd.Config{})
+		w := newPodScenario(t, nil, linkerd.Config{})
 		linkerd.RecordInjected(w.workload.Pod, c.policy, c.networks)
 		w.follow()
 		w.expect("U X", "") // as an Envoy in that pod sees it

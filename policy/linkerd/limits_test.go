@@ -10,7 +10,7 @@ import (
 )
 
 func TestComplexNamespaceClosesOnlyItself(t *testing.T) {
-	w := newWorld(t, nil, linkerd.Config{})
+	w := newPodScenario(t, nil, linkerd.Config{})
 	other := w.attacher.Subscribe(policy.Workload{Namespace: "bank"})
 	defer other.Close()
 	before, _, _ := other.Set()
@@ -35,7 +35,7 @@ func TestRouteBeyondALimitClosesItsServer(t *testing.T) {
 		"instructions": "parentRefs: [" + toSrv + "], rules: [{matches: [{path: {type: RegularExpression, value: '" +
 			strings.Repeat("a{1000}", 500) + "'}}]}]",
 	} {
-		w := newWorld(t, nil, linkerd.Config{})
+		w := newPodScenario(t, nil, linkerd.Config{})
 		w.apply(server("srv", "accessPolicy: all-unauthenticated"))
 		w.mentions(w.put(object("HTTPRoute", "r", spec)).Errors, want)
 		w.expect("", "U")
@@ -43,7 +43,7 @@ func TestRouteBeyondALimitClosesItsServer(t *testing.T) {
 }
 
 func TestPoliciesShareAnAuthenticationsIdentities(t *testing.T) {
-	w := newWorld(t, nil, linkerd.Config{})
+	w := newPodScenario(t, nil, linkerd.Config{})
 	w.apply(srv, identities("tls", "a, b"), authorize("x", toSrv, byTLS), authorize("z", toSrv, byTLS))
 	if grants := w.set().Port(8080).Grants; &grants[0].Names[0] != &grants[1].Names[0] {
 		t.Error("each policy has a copy, so memory grows with the product of policies and identities")
@@ -51,7 +51,7 @@ func TestPoliciesShareAnAuthenticationsIdentities(t *testing.T) {
 }
 
 func TestZtunnelClosesAPortWhoseRoutesItCannotMatch(t *testing.T) {
-	w := newWorld(t, nil, linkerd.Config{})
+	w := newPodScenario(t, nil, linkerd.Config{})
 	allowed := func() bool {
 		return w.effective(w.set()).Decide(w.query(clients["M"][1], policy.Ztunnel)).Outcome == policy.Allowed
 	}

@@ -15,7 +15,7 @@ func namespace(name, annotations string) string {
 const defaultPolicy = "config.linkerd.io/default-inbound-policy: "
 
 func TestNamespaceSetsTheDefaultPolicy(t *testing.T) {
-	w := newWorld(t, nil, linkerd.Config{})
+	w := newPodScenario(t, nil, linkerd.Config{})
 	w.apply(namespace("other", defaultPolicy+"deny"))
 	w.expect(everyone, "")
 	w.emits(func() { w.apply(namespace("emoji", defaultPolicy+"all-authenticated")) })

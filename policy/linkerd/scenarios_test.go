@@ -20,7 +20,7 @@ func istioPolicy(name, spec string) string {
 }
 
 // routed asserts which route a request belongs to, on every enforcer, by opening that route alone.
-func (w *world) routed(request, name string) {
+func (w *podScenario) routed(request, name string) {
 	w.Helper()
 	w.apply(authorize("only", ref("HTTPRoute", name)))
 	w.sending(request).expect("U", "")
@@ -31,7 +31,7 @@ const ownedPod = `{metadata: {labels: {pod-template-hash: 5d4},
   ownerReferences: [{kind: ReplicaSet, name: web-5d4, controller: true}]}}`
 
 var scenarios = []row{
-	{"extended targets", linkerd.Config{ExtendedTargets: true}, func(w *world) {
+	{"extended targets", linkerd.Config{ExtendedTargets: true}, func(w *podScenario) {
 		w.pod(ownedPod)
 		w.apply(authorize("other", "{group: apps, kind: StatefulSet, name: web}", byProm))
 		w.expect("U", "")
@@ -41,7 +41,7 @@ var scenarios = []row{
 		w.expect("M W", "U")
 		w.at(9090).expect("M W", "U")
 	}},
-	{"a ReplicaSet, with and without a Deployment", linkerd.Config{ExtendedTargets: true}, func(w *world) {
+	{"a ReplicaSet, with and without a Deployment", linkerd.Config{ExtendedTargets: true}, func(w *podScenario) {
 		w.workload.Labels = map[string]string{"pod-template-hash": "5d4"}
 		w.pod(ownedPod)
 		w.apply(authorize("older", "{group: apps, kind: ReplicaSet, name: web-111}", byWeb))
@@ -51,13 +51,13 @@ var scenarios = []row{
 		w.pod("{metadata: {ownerReferences: [{kind: ReplicaSet, name: web-111, controller: true}]}}")
 		w.expect("W", "M U")
 	}},
-	{"an unresolved or invalid extended policy keeps its pods closed", linkerd.Config{ExtendedTargets: true}, func(w *world) {
+	{"an unresolved or invalid extended policy keeps its pods closed", linkerd.Config{ExtendedTargets: true}, func(w *podScenario) {
 		w.apply(authorize("a", byWeb, byTLS))
 		w.expect("", "M U")
 		w.put(authorize("a", byWeb, "{kind: Pod, name: a}"))
 		w.expect("", "M U")
 	}},
-	{name: "an invalid Server closes what it may mean", run: func(w *world) {
+	{name: "an invalid Server closes what it may mean", run: func(w *podScenario) {
 		w.apply(authorize("ap", toSrv))
 		o := w.put(server("srv", "accesPolicy: audit"))
 		w.expect("L", "M")
@@ -66,18 +66,18 @@ var scenarios = []row{
 		w.put(object("Server", "srv", "podSelector: {}, port: 0"))
 		w.at(9090).expect("", "M")
 	}},
-	{name: "an invalid update of a Server or route keeps the last valid one", run: func(w *world) {
+	{name: "an invalid update of a Server or route keeps the last valid one", run: func(w *podScenario) {
 		w.apply(srv, metrics, authorize("ap", toSrv, byProm))
 		w.put(server("srv", "accessPolicy: foo"), route("r", "{path: {value: metrics}}"))
 		w.sending("GET /metrics").expect("M", "U")
 		w.sending("GET /x").notFound("M")
 	}},
-	{name: "requests of an invalid route do not fall to another", run: func(w *world) {
+	{name: "requests of an invalid route do not fall to another", run: func(w *podScenario) {
 		w.apply(srv, route("all", ""), authorize("open", ref("HTTPRoute", "all")))
 		w.put(route("admin", "{path: {valeu: /admin}}"))
 		w.sending("GET /admin").notFound("U")
 	}},
-	{name: "a named port of an unknown pod closes all ports", run: func(w *world) {
+	{name: "a named port of an unknown pod closes all ports", run: func(w *podScenario) {
 		w.workload.Pod = nil
 		w.follow()
 		w.apply(object("Server", "srv", "podSelector: {}, port: http"), authorize("ap", toSrv))
@@ -86,7 +86,7 @@ var scenarios = []row{
 			w.Errorf("the reason is %q; want the unknown port names", why)
 		}
 	}},
-	{name: "both languages must allow", run: func(w *world) {
+	{name: "both languages must allow", run: func(w *podScenario) {
 		w.apply(srv, anyone, authorize("same", toSrv, byAnyone),
 			istioPolicy("same", "rules: [{to: [{operation: {methods: [GET]}}]}]"))
 		e := w.effective(w.set())
@@ -99,7 +99,7 @@ var scenarios = []row{
 			}
 		}
 	}},
-	{name: "the most specific route wins", run: func(w *world) {
+	{name: "the most specific route wins", run: func(w *podScenario) {
 		w.apply(srv, route("root", ""), route("api", "{path: {value: /api/}}"),
 			route("item", "{path: {type: RegularExpression, value: '/api/[0-9]+'}}"),
 			route("same", "{path: {type: Exact, value: /api/8}}"),
@@ -120,7 +120,7 @@ var scenarios = []row{
 			w.sending(request).expect("", "U")
 		}
 	}},
-	{name: "Envoy denies what a condition that it cannot evaluate may match", run: func(w *world) {
+	{name: "Envoy denies what a condition that it cannot evaluate may match", run: func(w *podScenario) {
 		o := w.put(srv, route("all", ""), authorize("open", toSrv),
 			route("long", "{method: POST, path: {type: RegularExpression, value: '/[^/]{40}'}}"))
 		w.mentions(o.Warnings, "size limit")
@@ -130,7 +130,7 @@ var scenarios = []row{
 		}
 		w.sending("POST /a").labels("U", "route_name=all authz_name=open")
 	}},
-	{name: "gRPC routes", run: func(w *world) {
+	{name: "gRPC routes", run: func(w *podScenario) {
 		grpcRoute := func(name, method string) string {
 			return object("gateway GRPCRoute", name, "parentRefs: ["+toSrv+"], rules: [{matches: [{method: {"+method+"}}]}]")
 		}
@@ -147,7 +147,7 @@ var scenarios = []row{
 		w.sending("GET /Votes/Cast").notFound("W")
 		w.mentions(w.status(w.apply(metrics)).Warnings, "uses no HTTPRoute")
 	}},
-	{name: "annotations name ports by number, range and name", run: func(w *world) {
+	{name: "annotations name ports by number, range and name", run: func(w *podScenario) {
 		w.annotate("proxy-require-identity-inbound-ports", "http, 9000-9002")
 		for port, denied := range map[uint16]bool{8080: true, 9002: true, 9003: false} {
 			w.at(port).expect(map[bool]string{false: "U"}[denied], map[bool]string{true: "U"}[denied])
@@ -155,7 +155,7 @@ var scenarios = []row{
 		w.annotate("proxy-require-identity-inbound-ports", "8080;9090")
 		w.at(9090).expect("M", "U")
 	}},
-	{name: "an unrelated change wakes no watcher", run: func(w *world) {
+	{name: "an unrelated change wakes no watcher", run: func(w *podScenario) {
 		w.apply(srv, anyone, authorize("ap", toSrv, byAnyone))
 		before := w.set()
 		w.apply(identities("unused", "a.b"), object("Server", "other", "podSelector: {matchLabels: {a: b}}, port: 1"))
@@ -171,7 +171,7 @@ func TestGrantsAsDenials(t *testing.T) {
 	pick := func(from ...string) string { return from[random.IntN(len(from))] }
 	outcomes := map[policy.Outcome]int{}
 	for range 200 {
-		w := newWorld(t, nil, linkerd.Config{DefaultPolicy: pick("deny", "all-unauthenticated", "cluster-authenticated")})
+		w := newPodScenario(t, nil, linkerd.Config{DefaultPolicy: pick("deny", "all-unauthenticated", "cluster-authenticated")})
 		w.apply(srv, anyone)
 		for i := range random.IntN(4) {
 			name := fmt.Sprint("n", i)

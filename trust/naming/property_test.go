@@ -12,11 +12,11 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// world holds each cluster's objects. It is the reference model for the engine.
-type world map[string]map[Key]Object
+// referenceModel holds each cluster's objects. It is the reference model for the engine.
+type referenceModel map[string]map[Key]Object
 
 // naive computes the allowed identities of all services from scratch.
-func (w world) naive(t testing.TB, domains map[string]trust.Domain) map[string][]trust.ID {
+func (w referenceModel) naive(t testing.TB, domains map[string]trust.Domain) map[string][]trust.ID {
 	lists := map[string]map[trust.ID]bool{}
 	know := func(service string) map[trust.ID]bool {
 		if lists[service] == nil {
@@ -166,7 +166,7 @@ func play(t testing.TB, steps int, next func(n int) int) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	w := world{"east": {}, "west": {}}
+	w := referenceModel{"east": {}, "west": {}}
 	d := draw{next}
 	was := map[string][]trust.ID{}
 	for step := range steps {

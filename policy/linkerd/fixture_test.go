@@ -62,8 +62,8 @@ func (c client) peer(t *testing.T) policy.Peer {
 	return p
 }
 
-// world is a pod and the objects around it.
-type world struct {
+// podScenario is a pod and the objects around it.
+type podScenario struct {
 	*testing.T
 	envoys   []*proxy
 	parser   parse.Parser
@@ -76,12 +76,12 @@ type world struct {
 
 const webPod = `{metadata: {}, spec: {containers: [{ports: [{name: http, containerPort: 8080}]}]}}`
 
-func newWorld(t *testing.T, envoys []*proxy, config linkerd.Config) *world {
+func newPodScenario(t *testing.T, envoys []*proxy, config linkerd.Config) *podScenario {
 	settings, err := config.Settings()
 	if err != nil {
 		t.Fatal(err)
 	}
-	w := &world{T: t, envoys: envoys, parser: parse.Parser{DefaultNamespace: "emoji", Linkerd: &settings}}
+	w := &podScenario{T: t, envoys: envoys, parser: parse.Parser{DefaultNamespace: "emoji", Linkerd: &settings}}
 	w.attacher = attach.NewResolving(w.parser.Resolver(), policy.Mesh{TrustDomains: []string{"cluster.local"}})
 	w.workload = policy.Workload{
 		Namespace: "emoji", Name: "web-0", ServiceAccount: "web", Labels: map[string]string{"app": "web"},
@@ -93,7 +93,7 @@ func newWorld(t *testing.T, envoys []*proxy, config linkerd.Config) *world {
 }
 
 // pod replaces the pod's manifest.
-func (w *world) pod(manifest string) {
+func (w *podScenario) pod(manifest string) {
 	w.Helper()
 	data, err := yaml.YAMLToJSON([]byte(manifest))
 	if err == nil {
@@ -105,17 +105,17 @@ func (w *world) pod(manifest string) {
 	w.follow()
 }
 
-func (w *world) annotate(key, value string) {
+func (w *podScenario) annotate(key, value string) {
 	w.pod(strings.Replace(webPod, "{}", fmt.Sprintf("{annotations: {config.linkerd.io/%s: %q}}", key, value), 1))
 }
 
-func (w *world) follow() {
+func (w *podScenario) follow() {
 	w.followed = w.attacher.Subscribe(w.workload)
 	w.Cleanup(w.followed.Close)
 }
 
 // put adds objects, valid or not, and returns the last.
-func (w *world) put(documents ...string) (last policy.Object) {
+func (w *podScenario) put(documents ...string) (last policy.Object) {
 	w.Helper()
 	for _, d := range documents {
 		objects, err := w.parser.ParseYAML([]byte(d), "test")
@@ -129,7 +129,7 @@ func (w *world) put(documents ...string) (last policy.Object) {
 }
 
 // apply adds objects that must be valid, and returns the last one's reference.
-func (w *world) apply(documents ...string) (last policy.Ref) {
+func (w *podScenario) apply(documents ...string) (last policy.Ref) {
 	w.Helper()
 	for _, d := range documents {
 		o := w.put(d)
@@ -141,7 +141,7 @@ func (w *world) apply(documents ...string) (last policy.Ref) {
 }
 
 // emits asserts that a change wakes the pod's watchers.
-func (w *world) emits(change func()) {
+func (w *podScenario) emits(change func()) {
 	w.Helper()
 	_, _, changed := w.followed.Set()
 	change()
@@ -152,7 +152,7 @@ func (w *world) emits(change func()) {
 	}
 }
 
-func (w *world) status(ref policy.Ref) policy.Status {
+func (w *podScenario) status(ref policy.Ref) policy.Status {
 	w.Helper()
 	s, ok := w.attacher.Status(ref, nil)
 	if !ok {
@@ -161,19 +161,19 @@ func (w *world) status(ref policy.Ref) policy.Status {
 	return s
 }
 
-func (w *world) mentions(problems []policy.Problem, text string) {
+func (w *podScenario) mentions(problems []policy.Problem, text string) {
 	w.Helper()
 	if !strings.Contains(fmt.Sprint(problems), text) {
 		w.Errorf("problems are %v; want one with %q", problems, text)
 	}
 }
 
-func (w *world) at(port uint16) *world { x := *w; x.port = port; return &x }
+func (w *podScenario) at(port uint16) *podScenario { x := *w; x.port = port; return &x }
 
-func (w *world) sending(request string) *world { x := *w; x.request = request; return &x }
+func (w *podScenario) sending(request string) *podScenario { x := *w; x.request = request; return &x }
 
 // effective returns the set as an agent receives it.
-func (w *world) effective(set *policy.Set) *policy.Effective {
+func (w *podScenario) effective(set *policy.Set) *policy.Effective {
 	w.Helper()
 	data, err := set.Encode()
 	if err == nil {
@@ -189,12 +189,12 @@ func (w *world) effective(set *policy.Set) *policy.Effective {
 	return e
 }
 
-func (w *world) set() *policy.Set {
+func (w *podScenario) set() *policy.Set {
 	set, _, _ := w.followed.Set()
 	return set
 }
 
-func (w *world) query(c client, as policy.Capability) policy.Query {
+func (w *podScenario) query(c client, as policy.Capability) policy.Query {
 	q := policy.Query{Capability: as, Peer: c.peer(w.T), Destination: netip.AddrPortFrom(netip.Addr{}, w.port)}
 	if words := strings.Fields(w.request); len(words) > 0 {
 		q.Request = &policy.Request{Method: words[0], Path: words[1], Headers: map[string][]string{}}
@@ -211,7 +211,7 @@ func (w *world) query(c client, as policy.Capability) policy.Query {
 }
 
 // expect asserts who is allowed and who is denied: by Linkerd's rules, by Decide for Envoy, and on each real Envoy.
-func (w *world) expect(allowed, denied string) {
+func (w *podScenario) expect(allowed, denied string) {
 	w.Helper()
 	e := w.effective(w.set())
 	for _, name := range strings.Fields(allowed + " " + denied) {
@@ -231,7 +231,7 @@ func (w *world) expect(allowed, denied string) {
 }
 
 // onEnvoy returns Decide's outcome, having checked that each Envoy agrees.
-func (w *world) onEnvoy(e *policy.Effective, c client) policy.Outcome {
+func (w *podScenario) onEnvoy(e *policy.Effective, c client) policy.Outcome {
 	w.Helper()
 	q := w.query(c, "")
 	d := e.Decide(q)
@@ -250,7 +250,7 @@ func (w *world) onEnvoy(e *policy.Effective, c client) policy.Outcome {
 }
 
 // labels asserts that a client's decision has these metric labels.
-func (w *world) labels(name, want string) {
+func (w *podScenario) labels(name, want string) {
 	w.Helper()
 	got := w.effective(w.set()).Decide(w.query(clients[name][0], policy.Linkerd)).Scope.String()
 	for label := range strings.FieldsSeq(want) {
@@ -260,7 +260,7 @@ func (w *world) labels(name, want string) {
 	}
 }
 
-func (w *world) notFound(name string) {
+func (w *podScenario) notFound(name string) {
 	w.Helper()
 	w.expect("", name)
 	if d := w.effective(w.set()).Decide(w.query(clients[name][0], policy.Linkerd)); !d.Scope.NoRoute {

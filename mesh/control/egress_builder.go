@@ -286,17 +286,17 @@ func (b *egressBuilder) noteBreadth(d *mesh.Destination, host string) {
 	o := d.Outside
 	opens := fmt.Sprintf("it opens port %d of %s", d.Ports[0].Number, host)
 	switch {
-	case o.Wildcard != "" || o.Subnet.IsValid():
+	case o.Kind == mesh.ByWildcard || o.Kind == mesh.BySubnet:
 		b.note(opens, "the cluster's own addresses stay closed")
 	case o.TakesPort:
 		b.note(opens, "it also gets that port's refused connections")
-	case o.Resolved != "":
+	case o.Resolved():
 		b.note(opens, "TCP clients can dial its resolved addresses")
 	case !d.DialedByName() && o.Provider != "":
 		b.note("it leads "+host+" to the client's own pod", "only a CUSTOM provider of that name uses it, and in a "+
 			"cluster the entry must be in "+b.settings.config.RootNamespace)
 	}
-	if o.Resolved != "" && o.Host == "" && !o.AsDialed && !o.TakesPort {
+	if o.Kind == mesh.ByResolvedAddress && !o.AsDialed && !o.TakesPort {
 		b.report(asWarning, "add spec.addresses to lead clients there", "without a name, the proxy connects only to the "+
 			"address that a TCP client dials, and applies no endpoint or targetPort while that passes through")
 	}
@@ -333,15 +333,20 @@ func (b *egressBuilder) destination(x *registry.Outside, at opening, p registry.
 	case isHost && !p.ByName && (wildcard || !p.Opaque):
 		return nil
 	case wildcard:
-		o.Wildcard = at.host
+		o.Kind = mesh.ByWildcard
+		o.Name = at.host
 	case isHost:
-		if p.ByName {
-			o.Host = at.host
-		}
-		if p.Opaque {
-			o.Resolved = at.host
+		o.Name = at.host
+		switch {
+		case !p.ByName:
+			o.Kind = mesh.ByResolvedAddress
+		case p.Opaque:
+			o.Kind = mesh.ByHostOrResolvedAddress
+		default:
+			o.Kind = mesh.ByHost
 		}
 	case !ip.IsValid():
+		o.Kind = mesh.BySubnet
 		o.Subnet = netip.MustParsePrefix(at.host) // from dialedIn
 	case at.namespace == "":
 		d.Addresses = map[string][]netip.Addr{at.cluster: {ip}}

@@ -48,11 +48,12 @@ func (b *egressBuilder) derive(from entryHost, s scope, name, host string, rules
 	if open := b.openedFor(at); open != nil || !b.charge(s, quota.Cost{Count: len(p.Endpoints)}) {
 		return nil
 	}
-	o := &mesh.Outside{By: d.Outside.By, Cluster: s.cluster, Namespace: s.namespace, AsDialed: d.Outside.AsDialed}
-	if d.Outside.Wildcard != "" {
-		o.Wildcard = name
-	} else {
-		o.Host = name
+	o := &mesh.Outside{
+		Kind: mesh.ByHost, Name: name,
+		By: d.Outside.By, Cluster: s.cluster, Namespace: s.namespace, AsDialed: d.Outside.AsDialed,
+	}
+	if d.Outside.Kind == mesh.ByWildcard {
+		o.Kind = mesh.ByWildcard
 	}
 	if len(p.Endpoints) == 1 && p.Endpoints[0].Address == from.host {
 		p.Endpoints = []mesh.Endpoint{{Address: host, Port: p.Endpoints[0].Port}}

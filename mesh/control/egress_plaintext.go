@@ -168,7 +168,7 @@ func (r *plaintextRefuser) refuse(by *registry.Object, t dialedHost) {
 func (r *plaintextRefuser) isOpen(t dialedHost, port uint16) bool {
 	closed := func(host string) bool {
 		d := r.openedFor(opening{t.scope, host, port})
-		return d == nil || d.Outside.Resolved != "" // the client may resolve it to another address than its proxy
+		return d == nil || d.Outside.Resolved() // the client may resolve it to another address than its proxy
 	}
 	if len(t.addresses) == 0 {
 		return !closed(t.host)
@@ -186,7 +186,9 @@ func (r *plaintextRefuser) add(by *registry.Object, t dialedHost, name string, p
 	}
 	d := &mesh.Destination{
 		Name: at.name(), Ports: []mesh.Port{{Number: port}},
-		Outside: &mesh.Outside{By: by.Name.String(), Cluster: t.cluster, Namespace: t.namespace, TLSOnly: name},
+		Outside: &mesh.Outside{
+			Kind: mesh.RefusePlaintext, Name: name, By: by.Name.String(), Cluster: t.cluster, Namespace: t.namespace,
+		},
 	}
 	for _, rule := range rules {
 		tls := mesh.TLS{}

@@ -126,7 +126,7 @@ func patternsOf(host string) []string {
 // refusal returns the object because of which a client's plaintext to a host is refused, or "".
 func (x *egressPlan) refusal(client mesh.Client, host string, port uint16) (by string) {
 	for at, d := range x.refused {
-		if at.port == port && mesh.MatchesHost(d.Outside.TLSOnly, host) && d.ExistsFor(client) {
+		if at.port == port && mesh.MatchesHost(d.Outside.Name, host) && d.ExistsFor(client) {
 			by = max(by, d.Outside.By)
 		}
 	}

@@ -65,9 +65,12 @@ func (b *egressBuilder) addSidecar(o *registry.Object) {
 		labels = nil
 		b.found = append(b.found, findingOf(o, overLimit, "it applies to the whole namespace"))
 	}
+	kind := mesh.RegistryOnly
+	if allows {
+		kind = mesh.AllowAny
+	}
 	d := &mesh.Destination{Name: at.name(), Outside: &mesh.Outside{
-		By: o.Name.String(), Cluster: at.cluster, Namespace: at.namespace, Labels: labels,
-		RegistryOnly: !allows, AllowAny: allows,
+		Kind: kind, By: o.Name.String(), Cluster: at.cluster, Namespace: at.namespace, Labels: labels,
 	}}
 	if b.next[d.Name] == nil {
 		b.sidecars[at.namespace] = append(b.sidecars[at.namespace], d)

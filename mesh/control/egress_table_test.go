@@ -112,7 +112,7 @@ func (m *fileMesh) reaching() (letters string) {
 		client := mesh.Client{Namespace: words[1], Labels: map[string]string{"app": words[2]}}
 		passes := m.sent(mesh.SettingsKey).Settings.Passthrough
 		if sidecar := mesh.DecidingSidecar(slices.Values(all), client); sidecar != nil {
-			passes = sidecar.AllowAny
+			passes = sidecar.Kind == mesh.AllowAny
 		}
 		if why := m.Publishers.meshWide.egress.plan.Load().whyNoPassthrough(client); passes != (why == "") {
 			m.Errorf("%s has passthrough: %t, but the server says %q", name, passes, why)

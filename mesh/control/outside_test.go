@@ -1,7 +1,6 @@
 package control
 
 import (
-	"cmp"
 	"fmt"
 	"net/netip"
 	"path/filepath"
@@ -59,7 +58,7 @@ func (m *fileMesh) opened(namespace string) string {
 		if len(d.Hosts) > 0 || (d.Outside.Namespace != "" && len(d.Addresses) > 0) {
 			m.Errorf("%s has host names, and so would stand in for a provider", d.Name)
 		}
-		dialed := cmp.Or(d.DialedName(), d.Outside.Resolved)
+		dialed := d.Outside.Name
 		if d.Outside.Subnet.IsValid() {
 			dialed = d.Outside.Subnet.String()
 		}

@@ -59,7 +59,7 @@ func (r *egressRule) whyNoPassthrough(client mesh.Client) string {
 	switch sidecar := mesh.DecidingSidecar(slices.Values(candidates), client); {
 	case sidecar == nil || !r.settings.passthrough:
 		return r.closedBy
-	case sidecar.RegistryOnly:
+	case sidecar.Kind == mesh.RegistryOnly:
 		return "Sidecar " + sidecar.By + " has REGISTRY_ONLY"
 	}
 	return ""
@@ -89,7 +89,7 @@ func (r *egressRule) whyCannotOpen(s scope) string {
 
 // mayClose reports whether passthrough may be off for a client of a namespace or, for "", of any.
 func (r *egressRule) mayClose(namespace string) bool {
-	closes := func(d *mesh.Destination) bool { return d.Outside.RegistryOnly }
+	closes := func(d *mesh.Destination) bool { return d.Outside.Kind == mesh.RegistryOnly }
 	if namespace == "" {
 		for _, all := range r.sidecars {
 			if slices.ContainsFunc(all, closes) {

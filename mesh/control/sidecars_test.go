@@ -50,7 +50,7 @@ func TestSidecarsCloseTheirClients(t *testing.T) {
 				for _, name := range []string{"shop/web", "shop/db", "bank/web"} {
 					namespace, app, _ := strings.Cut(name, "/")
 					m.table().eachDestination(func(d *mesh.Destination) {
-						if d.Outside.RegistryOnly && d.ExistsFor(mesh.Client{Namespace: namespace, Labels: map[string]string{"app": app}}) {
+						if d.Outside.Kind == mesh.RegistryOnly && d.ExistsFor(mesh.Client{Namespace: namespace, Labels: map[string]string{"app": app}}) {
 							closed = append(closed, name)
 						}
 					})

@@ -64,7 +64,7 @@ func (h *Replica) release() { <-h.lock }
 // the document, because f may have judged an outdated one. The caller holds the lock or has exclusive access.
 func (h *Replica) change(ctx context.Context, quiet bool, f func(next *document.Document) error) error {
 	retry := backoff.Backoff{Initial: firstPause / 2, Max: maxPause / 2, Jitter: 1} // uniform between 0 and the pause
-	gate := formatGate{config: h.config, atStart: !h.opened}
+	gate := formatCheck{config: h.config, atStart: !h.opened}
 	for n := 1; ; n++ {
 		before := h.snapshot.Load()
 		next, err := before.Next(h.data)
@@ -115,7 +115,7 @@ func Change(ctx context.Context, st store.Store, s *keys.Sealer, f func(next *do
 
 // change implements the function Change. If c has an audit log, it may also raise the stored format.
 func (c Config) change(ctx context.Context, f func(next *document.Document) error) error {
-	gate := formatGate{config: c}
+	gate := formatCheck{config: c}
 	for n := 1; ; n++ {
 		data, version, err := c.Store.Load(ctx)
 		if err != nil {

@@ -18,7 +18,7 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// The stored format rises in two ways, and every write passes formatGate for both.
+// The stored format rises in two ways, and every write passes formatCheck for both.
 //
 // A migration stores what document.Decode has converted. It needs no admin, because every release that may run beside
 // this one reads the result. An upgrade sets a format above that. It locks out the previous release, so only an admin
@@ -27,15 +27,15 @@ import (
 // ErrOldReplica means that another replica is running, and cannot read a migrated document.
 var ErrOldReplica = errors.New("they cannot run together")
 
-// formatGate takes one change through the checks for a higher stored format, in all its attempts.
-type formatGate struct {
+// formatCheck takes one change through the checks for a higher stored format, in all its attempts.
+type formatCheck struct {
 	config  Config
 	atStart bool   // the change is made while the replica opens
 	audited string // the detail of the last audit record, so that a retry does not repeat it
 }
 
 // pass checks the other replicas and writes the audit record, if storing next raises the stored format.
-func (g *formatGate) pass(ctx context.Context, before, next *document.Document) error {
+func (g *formatCheck) pass(ctx context.Context, before, next *document.Document) error {
 	c := g.config
 	from := before.StoredFormat()
 	if next.Format <= from {

@@ -49,7 +49,7 @@ func waitOf(o *corev1.Pod) *Wait {
 			}
 		case c.State.Waiting == nil || c.RestartCount > 0: // one of the pod's own containers has started
 			return nil
-		case strings.Contains(c.State.Waiting.Message, `"`+volumes.Gate+`"`):
+		case strings.Contains(c.State.Waiting.Message, `"`+volumes.Barrier+`"`):
 			w.Proxy = cmp.Or(w.Proxy, "it is not ready")
 		}
 	}

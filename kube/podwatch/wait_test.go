@@ -50,7 +50,7 @@ func TestWhatAPendingPodWaitsFor(t *testing.T) {
 		Running: &corev1.ContainerStateRunning{StartedAt: metav1.Unix(3000, 0)},
 	}}
 	untouched := waiting("PodInitializing", "")
-	gated := waiting("CreateContainerConfigError", `failed to prepare subPath for volumeMount "`+volumes.Gate+`"`)
+	gated := waiting("CreateContainerConfigError", `failed to prepare subPath for volumeMount "`+volumes.Barrier+`"`)
 	for name, c := range map[string]struct {
 		proxy, own corev1.ContainerStatus
 		want       *Wait

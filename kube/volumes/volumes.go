@@ -30,5 +30,5 @@ func CRLLimit(limit int64, volumes, withCRLs int) int64 {
 	return (limit - Heap(volumes)) / sets / int64(max(withCRLs, 1)) * derPerLine / pemPerLine
 }
 
-// Gate names the injected volume that holds back a pod's own containers. The kubelet names it in their status.
-const Gate = "chancery-proxy-ready"
+// Barrier names the injected volume that holds back a pod's own containers. The kubelet names it in their status.
+const Barrier = "chancery-proxy-ready"

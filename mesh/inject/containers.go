@@ -76,7 +76,7 @@ func (in *Injector) proxy(pod *corev1.Pod, targets probe.Targets) corev1.Contain
 	}
 	c.VolumeMounts = []corev1.VolumeMount{
 		socketMount, {Name: programVolume, MountPath: programDir, ReadOnly: true},
-		{Name: gateVolume, MountPath: bootstrapDir},
+		{Name: barrierVolume, MountPath: bootstrapDir},
 	}
 	c.Lifecycle = &corev1.Lifecycle{PostStart: drainHook(program, "--wait"), PreStop: drainHook(program, "--start")}
 	// This probe only keeps the pod unready until a restarted Envoy has its configuration. The kubelet also runs it

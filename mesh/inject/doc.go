@@ -3,7 +3,7 @@
 // # One container
 //
 // The kubelet takes about a second for each container that must precede the application, and another for a startup
-// probe. So a pod gets only the sidecar chancery-proxy, and package gate holds its own containers back. A postStart hook
+// probe. So a pod gets only the sidecar chancery-proxy, and package barrier holds its own containers back. A postStart hook
 // alone would not: a kubelet that restarts during the hook takes the sidecar for started (Kubernetes issue 122803).
 // TestCluster/start shows that on a real kubelet, and TestCost measures a pod's start.
 //
@@ -11,11 +11,11 @@
 // CSI driver, so an agent that does not know the volume keeps the pod waiting, with the Event `FailedMount`. If you
 // build Chancery's image with cgo, as for PKCS#11, the Envoy image needs a C library that fits it.
 //
-// The program has the traffic captured, writes Envoy's bootstrap, starts Envoy, and opens the gate once Envoy has its
+// The program has the traffic captured, writes Envoy's bootstrap, starts Envoy, and opens the barrier once Envoy has its
 // configuration. It then runs the pod's probes, checks a gateway's certificates, and finally drains the proxy. It exits
 // if Envoy does. Until the kubelet has restarted the container, the pod's probes fail, and so do its connections.
 //
-// The hook waits for the gate for at most 30 seconds, and deleting the pod also waits for that. Afterwards, the kubelet
+// The hook waits for the barrier for at most 30 seconds, and deleting the pod also waits for that. Afterwards, the kubelet
 // tries the pod's own containers about every 12 seconds. Its Event says "failed to prepare subPath for volumeMount
 // chancery-proxy-ready". An ephemeral container is not held back, because it cannot mount a subPath.
 //

@@ -86,7 +86,7 @@ func (in *Injector) patch(pod *corev1.Pod, namespace func() *constraints) ([]ope
 		ops = append(ops, setLabel(capture.DirectLabel, ports))
 	}
 	return slices.Concat(ops, excludeFromVelero(pod),
-		mountGate("/spec/initContainers", pod.Spec.InitContainers), mountGate("/spec/containers", pod.Spec.Containers),
+		mountBarrier("/spec/initContainers", pod.Spec.InitContainers), mountBarrier("/spec/containers", pod.Spec.Containers),
 		prepend("/spec/initContainers", pod.Spec.InitContainers, containers, isInjected),
 		prepend("/spec/volumes", pod.Spec.Volumes, allVolumes, isInjectedVolume),
 		prepend("/spec/imagePullSecrets", pod.Spec.ImagePullSecrets, in.pullSecrets,

@@ -8,14 +8,14 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/chancery-project/chancery/kube/volumes"
-	"github.com/chancery-project/chancery/mesh/inject/gate"
+	"github.com/chancery-project/chancery/mesh/inject/barrier"
 )
 
 // Names of the injected volumes.
 const (
 	socketVolume  = "chancery-proxy-socket"
 	programVolume = "chancery-proxy-program"
-	gateVolume    = volumes.Gate
+	barrierVolume = volumes.Barrier
 )
 
 const (
@@ -30,14 +30,14 @@ var (
 	socket       = csiVolume(socketVolume, true, nil)
 	proxyVolumes = []corev1.Volume{
 		socket, csiVolume(programVolume, true, map[string]string{volumes.Files: volumes.ProxyProgram}),
-		csiVolume(gateVolume, false, map[string]string{volumes.Files: volumes.ProxyState}),
+		csiVolume(barrierVolume, false, map[string]string{volumes.Files: volumes.ProxyState}),
 	}
 
 	socketMount = corev1.VolumeMount{Name: socketVolume, MountPath: socketDir, ReadOnly: true}
 	// Each container has a writable /dev of its own, where the kubelet also mounts the termination log. A mount point
 	// elsewhere could lie in a read-only volume.
-	gateMount = corev1.VolumeMount{
-		Name: gateVolume, MountPath: "/dev/chancery-proxy-ready", SubPath: gate.SubPath, ReadOnly: true,
+	barrierMount = corev1.VolumeMount{
+		Name: barrierVolume, MountPath: "/dev/chancery-proxy-ready", SubPath: barrier.SubPath, ReadOnly: true,
 	}
 )
 
@@ -48,24 +48,24 @@ func csiVolume(name string, readOnly bool, attributes map[string]string) corev1.
 }
 
 func isInjectedVolume(v corev1.Volume) bool {
-	return slices.Contains([]string{socketVolume, programVolume, gateVolume, bootstrapVolume}, v.Name) ||
+	return slices.Contains([]string{socketVolume, programVolume, barrierVolume, bootstrapVolume}, v.Name) ||
 		strings.HasPrefix(v.Name, httpsVolume)
 }
 
-// mountGate adds gateMount to each of the pod's own containers in a list, given by its JSON pointer. The kubelet cannot
-// start them until the proxy has opened the gate; see package gate.
-func mountGate(list string, containers []corev1.Container) (ops []operation) {
+// mountBarrier adds barrierMount to each of the pod's own containers in a list, given by its JSON pointer. The kubelet cannot
+// start them until the proxy has opened the barrier; see package barrier.
+func mountBarrier(list string, containers []corev1.Container) (ops []operation) {
 	for i, c := range containers {
 		path := fmt.Sprintf("%s/%d/volumeMounts", list, i)
-		j := slices.IndexFunc(c.VolumeMounts, func(m corev1.VolumeMount) bool { return m.MountPath == gateMount.MountPath })
+		j := slices.IndexFunc(c.VolumeMounts, func(m corev1.VolumeMount) bool { return m.MountPath == barrierMount.MountPath })
 		switch {
 		case isInjected(c): // the proxy must start first
 		case j >= 0:
-			ops = append(ops, operation{"replace", fmt.Sprint(path, "/", j), gateMount})
+			ops = append(ops, operation{"replace", fmt.Sprint(path, "/", j), barrierMount})
 		case len(c.VolumeMounts) > 0:
-			ops = append(ops, operation{"add", path + "/-", gateMount})
+			ops = append(ops, operation{"add", path + "/-", barrierMount})
 		default:
-			ops = append(ops, operation{"add", path, []corev1.VolumeMount{gateMount}})
+			ops = append(ops, operation{"add", path, []corev1.VolumeMount{barrierMount}})
 		}
 	}
 	return ops

@@ -19,9 +19,9 @@ spec: {initContainers: [{name: setup}], containers: [
 	pod.Spec.Containers = append(pod.Spec.Containers, corev1.Container{Name: "from-another-webhook"})
 	pod = readmit(t, pod)
 	for _, c := range ownContainers(&pod) {
-		want := []corev1.VolumeMount{gateMount}
+		want := []corev1.VolumeMount{barrierMount}
 		if c.Name == "web" {
-			want = []corev1.VolumeMount{{Name: "data", MountPath: "/data"}, gateMount}
+			want = []corev1.VolumeMount{{Name: "data", MountPath: "/data"}, barrierMount}
 		}
 		if string(must(json.Marshal(c.VolumeMounts))) != string(must(json.Marshal(want))) {
 			t.Errorf("%s mounts %v", c.Name, c.VolumeMounts)

@@ -10,7 +10,7 @@ import (
 	"github.com/chancery-project/chancery/internal/sys"
 	"github.com/chancery-project/chancery/kube/volumes"
 	"github.com/chancery-project/chancery/mesh/capture"
-	"github.com/chancery-project/chancery/mesh/inject/gate"
+	"github.com/chancery-project/chancery/mesh/inject/barrier"
 )
 
 // ownProgram is this process's executable.
@@ -74,14 +74,14 @@ func copyProgram(path string) error {
 	return cmp.Or(err, to.Close())
 }
 
-// publishProxyState mounts a tmpfs for an injected proxy's bootstrap and gate.
+// publishProxyState mounts a tmpfs for an injected proxy's bootstrap and barrier.
 func publishProxyState(target csi.Target) error {
 	if !isMounted(target) {
 		if err := target.MountTmpfs("proxy", capture.ProxyUID); err != nil {
 			return err
 		}
 	}
-	return gate.CloseAbandoned(target.Path)
+	return barrier.CloseAbandoned(target.Path)
 }
 
 // isMounted reports whether a volume of an injected proxy is in place. Neither kind is ever empty.

@@ -16,7 +16,7 @@ import (
 	"github.com/chancery-project/chancery/agent/csi"
 	"github.com/chancery-project/chancery/internal/testenv"
 	"github.com/chancery-project/chancery/kube/volumes"
-	"github.com/chancery-project/chancery/mesh/inject/gate"
+	"github.com/chancery-project/chancery/mesh/inject/barrier"
 	"github.com/chancery-project/chancery/test/process"
 )
 
@@ -121,12 +121,12 @@ func TestOnlyTheProxysStateMayBeWritable(t *testing.T) {
 func TestARestartedKubeletLeavesOnlyAHeldGateOpen(t *testing.T) {
 	testenv.NeedPrivileges(t)
 	k := newKubelet(t)
-	closed := func() bool { return gate.Closed(k.publish("a", volumes.ProxyState)) }
+	closed := func() bool { return barrier.Closed(k.publish("a", volumes.ProxyState)) }
 	if !closed() {
 		t.Error("a new gate is open")
 	}
 	dir := k.publish("a", volumes.ProxyState)
-	g := must(gate.Hold(t.Context(), dir))
+	g := must(barrier.Hold(t.Context(), dir))
 	must(0, g.Open())
 	if closed() {
 		t.Error("the gate of a running proxy was closed")

@@ -12,8 +12,8 @@ import (
 
 	"github.com/chancery-project/chancery/admin/cli"
 	"github.com/chancery-project/chancery/mesh/capture"
+	"github.com/chancery-project/chancery/mesh/inject/barrier"
 	"github.com/chancery-project/chancery/mesh/inject/drain"
-	"github.com/chancery-project/chancery/mesh/inject/gate"
 )
 
 // hookTimeout is short, because the kubelet cannot delete a pod while its postStart hook runs.
@@ -46,8 +46,8 @@ func drainCommand() *cobra.Command {
 			case err != nil:
 				return err
 			case wait:
-				return awaitGate(cmd.Context(), s.Dir)
-			case start && gate.Closed(s.Dir): // Envoy serves nothing yet
+				return awaitBarrier(cmd.Context(), s.Dir)
+			case start && barrier.Closed(s.Dir): // Envoy serves nothing yet
 				return nil
 			case start:
 				return s.Start(cmd.Context())
@@ -66,17 +66,17 @@ func drainCommand() *cobra.Command {
 	return cmd
 }
 
-// awaitGate is the postStart hook. It waits until the gate opens, which holds the pod's own containers back until the
+// awaitBarrier is the postStart hook. It waits until the barrier opens, which holds the pod's own containers back until the
 // proxy is ready. That spares the kubelet a failed attempt to start them, which it would repeat only after about 12
-// seconds. awaitGate succeeds after hookTimeout too, because a failed hook would restart the proxy with a growing
+// seconds. awaitBarrier succeeds after hookTimeout too, because a failed hook would restart the proxy with a growing
 // backoff.
-func awaitGate(ctx context.Context, dir string) error {
-	if err := gate.CloseAbandoned(dir); err != nil {
+func awaitBarrier(ctx context.Context, dir string) error {
+	if err := barrier.CloseAbandoned(dir); err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, hookTimeout)
 	defer cancel()
-	gate.Await(ctx, dir)
+	barrier.Await(ctx, dir)
 	return nil
 }
 

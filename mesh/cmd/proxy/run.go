@@ -14,7 +14,7 @@ import (
 
 	"github.com/chancery-project/chancery/admin/cli"
 	"github.com/chancery-project/chancery/mesh/capture"
-	"github.com/chancery-project/chancery/mesh/inject/gate"
+	"github.com/chancery-project/chancery/mesh/inject/barrier"
 	"github.com/chancery-project/chancery/mesh/inject/probe"
 )
 
@@ -53,7 +53,7 @@ func runCommand(defaultSocket string) *cobra.Command {
 // run is the life of an injected container. It ends with ctx, or when Envoy exits.
 func (s *sidecar) run(ctx context.Context, f *captureFlags, command []string, stderr io.Writer) error {
 	// 1. Hold the pod's containers back.
-	g, err := gate.Hold(ctx, s.Dir)
+	g, err := barrier.Hold(ctx, s.Dir)
 	if err != nil {
 		return err
 	}

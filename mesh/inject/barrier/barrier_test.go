@@ -1,4 +1,4 @@
-package gate
+package barrier
 
 import (
 	"os"
@@ -14,7 +14,7 @@ func TestOnlyARunningProxyKeepsTheGateOpen(t *testing.T) {
 		t.Helper()
 		created := os.MkdirAll(filepath.Join(dir, SubPath), 0o755) // as the kubelet tries
 		if err != nil || (created == nil) != open || Closed(dir) == open {
-			t.Fatalf("%s: %v; the gate must be open: %t, and the kubelet gets %v", step, err, open, created)
+			t.Fatalf("%s: %v; the barrier must be open: %t, and the kubelet gets %v", step, err, open, created)
 		}
 	}
 	expect("a new volume", CloseAbandoned(dir), false)
@@ -37,7 +37,7 @@ func TestOnlyARunningProxyKeepsTheGateOpen(t *testing.T) {
 	expect("it exits", g.Release(), false)
 }
 
-// A waypoint's directory has no gate, and its drain must still start.
+// A waypoint's directory has no barrier, and its drain must still start.
 func TestAMissingGateIsNotClosed(t *testing.T) {
 	if Closed(t.TempDir()) {
 		t.Error("it is closed")

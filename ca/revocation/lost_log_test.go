@@ -39,7 +39,7 @@ func TestALostLogMattersUntilItsCertificatesExpire(t *testing.T) {
 					if err := a.manager.Refresh(t.Context()); err != nil {
 						t.Fatal(err)
 					}
-					return strings.Join(append(a.manager.State().MissingLogs, a.manager.peers.unseen()...), "; ")
+					return strings.Join(append(a.manager.State().MissingLogs, unseenLogs(a.manager.peers.config)...), "; ")
 				}
 				if got := missingAfter(c.want); !strings.Contains(got, "replica b") || !strings.Contains(got, "valid until") {
 					t.Errorf("while a certificate may be valid: %q", got)

@@ -81,8 +81,8 @@ func New(config Config) *Manager {
 	k := newCollector(c, limits, searcher)
 	m := &Manager{
 		config: c, limits: limits, searcher: searcher, set: &k.set, refreshed: make(chan struct{}),
-		previewer: &previewer{config: c, searcher: searcher, peers: k.peers},
-		misdated:  &misdatedRevoker{config: c, searcher: searcher, peers: k.peers},
+		previewer: &previewer{config: c, searcher: searcher},
+		misdated:  &misdatedRevoker{config: c, searcher: searcher},
 
 		collector: k, loaded: k.loaded, matches: k.matches, record: k.record, peers: k.peers, ancestry: k.ancestry,
 		numbers: &numbering{

@@ -27,7 +27,6 @@ const (
 type misdatedRevoker struct {
 	config   *Config
 	searcher *searcher
-	peers    *peerRecords
 }
 
 // cutsOffNow reports whether a revocation is by node or time, and covers all that was issued until it was made.
@@ -43,7 +42,7 @@ func cutsOffNow(r document.Revocation) bool {
 func (v *misdatedRevoker) backdate(ctx context.Context, r *document.Revocation) []Certificate {
 	monitor := v.config.Authority.Clock()
 	mayBeAhead := monitor.Doubt().Jumped && monitor.MaySign() == nil
-	if !mayBeAhead || r.Node == "" || !cutsOffNow(*r) || len(v.peers.unseen()) > 0 || v.searcher.sequence() != nil {
+	if !mayBeAhead || r.Node == "" || !cutsOffNow(*r) || len(unseenLogs(v.config)) > 0 || v.searcher.sequence() != nil {
 		return nil
 	}
 	earliest := monitor.Earliest(r.Time).UTC()

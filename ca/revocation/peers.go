@@ -163,9 +163,14 @@ func (p *peerRecords) missingLogs(doc *document.Document, revoked *Predicates) (
 	return out
 }
 
-// unseen names the logs that only other replicas can read.
-func (p *peerRecords) unseen() (out []string) {
-	doc := p.config.Authority.Document()
+// unseenLogs names the logs that only other replicas can read. It takes its own copy of the records, because its
+// callers do not hold the Manager's lock.
+func unseenLogs(config *Config) (out []string) {
+	p := peerRecords{config: config}
+	if config.StatusRecords != nil {
+		p.records = config.StatusRecords.Others()
+	}
+	doc := config.Authority.Document()
 	for _, l := range p.others(doc) {
 		if _, valid := p.mayBeValid(doc, l); valid && l.Key != "" {
 			out = append(out, fmt.Sprintf(

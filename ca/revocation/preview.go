@@ -15,7 +15,6 @@ import (
 type previewer struct {
 	config   *Config
 	searcher *searcher
-	peers    *peerRecords
 }
 
 // dryRun reports what a revocation matches in as much of this replica's log as it can search within searchWait.
@@ -30,7 +29,7 @@ func (v *previewer) dryRun(ctx context.Context, r document.Revocation) (*Result,
 		return nil, err
 	}
 	if r.Serial == "" || coversRenewals(&r) || result.Count == 0 {
-		result.Unseen = append(result.Unseen, v.peers.unseen()...)
+		result.Unseen = append(result.Unseen, unseenLogs(v.config)...)
 	}
 	if signers, err := v.config.Authority.CRLs.Signers(ctx); err == nil { // otherwise the CRLs' own status reports it
 		result.Unseen = append(result.Unseen, v.unlistable(result.Certificates, signers)...)

@@ -14,7 +14,7 @@ var (
 	core = []string{
 		"internal/durable", "trust/...", "ca/...", "policy/...", "health", "sds/...", "rotate/...", "sync/...", "csr/...",
 		"bundle/endpoint", "bundle/federation", "bundle/publish", "mesh/ecds", "mesh/extauthz",
-		"mesh/policyserver/watch", "mesh/registry", "test/agreement",
+		"mesh/policyserver/watch", "mesh/registry", "mesh/meshsync/...", "test/agreement",
 		// These need tools or a cluster, are slow, or only describe and report.
 		"-trust/tlsprobe", "-trust/verifiers", "-ca/advice", "-ca/backup", "-ca/retention", "-ca/rows",
 		"-ca/store/backends", "-health/enforcement", "-policy/linkerd", "-policy/manifests", "-policy/percluster",
@@ -33,7 +33,7 @@ var (
 		"ca/audit", "ca/authority", "ca/statusrecord", "ca/replica", "ca/revocation",
 		"csr", "csr/admission", "sync/hub", "sync/client", "rotate/evidence",
 		"rotate", "rotate/controller", "sds", "sds/consumers", "mesh/ecds",
-		"agent", "kube/podwatch", "mesh/meshtable", "bundle/distribute",
+		"agent", "kube/podwatch", "mesh/meshtable", "bundle/distribute", "mesh/meshsync/...", "mesh/meshagent",
 		"internal/limits", "internal/notify", "internal/task", "sds/xds", "sync/handover", "ca/closures",
 	}
 

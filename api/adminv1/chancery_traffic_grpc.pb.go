@@ -30,7 +30,7 @@ const (
 //
 // Traffic is part of the admin API.
 type TrafficClient interface {
-	// DescribeCall returns the facts from which package diagnose/why explains a call.
+	// DescribeCall returns the facts from which package mesh/meshwhy explains a call.
 	DescribeCall(ctx context.Context, in *DescribeCallRequest, opts ...grpc.CallOption) (*DescribeCallResponse, error)
 }
 
@@ -58,7 +58,7 @@ func (c *trafficClient) DescribeCall(ctx context.Context, in *DescribeCallReques
 //
 // Traffic is part of the admin API.
 type TrafficServer interface {
-	// DescribeCall returns the facts from which package diagnose/why explains a call.
+	// DescribeCall returns the facts from which package mesh/meshwhy explains a call.
 	DescribeCall(context.Context, *DescribeCallRequest) (*DescribeCallResponse, error)
 	mustEmbedUnimplementedTrafficServer()
 }

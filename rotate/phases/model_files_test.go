@@ -9,7 +9,7 @@ import (
 )
 
 // This file adds plugged-in files that are replaced at once. A server has the old key only until it restarts, unless
-// some server keeps it in the document first. The steps follow KeepSigningKeys in ca/authority, and startFromFiles in
+// some server keeps it in the document first. The steps follow KeptKeys.keep in ca/authority, and startFromFiles in
 // rotate/controller.
 
 // keyring is a server's state with respect to plugged-in keys.

@@ -8,8 +8,8 @@ const (
 	maxRules    = 100_000 // per set
 )
 
-// check validates a set, such as a decoded one. Deciding and compiling rely on it.
-func (s *Set) check() error {
+// checkSet validates a set, such as a decoded one. Deciding and compiling rely on it.
+func checkSet(s *Set) error {
 	if n := len(s.Authorizations) + len(s.Requests); n > maxPolicies {
 		return fmt.Errorf("policy set: %d policies apply to one workload; at most %d are allowed", n, maxPolicies)
 	}
@@ -30,7 +30,7 @@ func (s *Set) check() error {
 			return fmt.Errorf("policy set: requests[%d] is null; it should be an object", i)
 		}
 	}
-	if err := s.checkPorts(); err != nil {
+	if err := checkPorts(s.Ports); err != nil {
 		return err
 	}
 	if err := s.Peer.check(); err != nil {

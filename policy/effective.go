@@ -40,7 +40,7 @@ type lazyProjection struct {
 
 // NewEffective prepares a set. It fails if the set contains something that no parser produces.
 func NewEffective(s *Set) (*Effective, error) {
-	if err := s.check(); err != nil {
+	if err := checkSet(s); err != nil {
 		return nil, err
 	}
 	aliases, err := s.Mesh.aliases()

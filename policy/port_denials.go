@@ -11,13 +11,13 @@ const KindPort = "PortPolicy"
 
 // portDenials expresses the port policies as DENY policies, for an enforcer that sees only connections. A port whose
 // routes need HTTP to be enforced is denied entirely. On any other port, the clients that no grant admits are denied.
-func (s *Set) portDenials() (all []*Authorization) {
+func portDenials(s *Set) (all []*Authorization) {
 	for _, p := range s.Ports {
-		on := s.portClause(p.Port)
+		on := portClause(s.Ports, p.Port)
 		rules := []Rule{{To: []Clause{on}}}
 		routed := slices.ContainsFunc(p.Routes, func(r *Route) bool { return r.Ref.Kind != KindDefault })
 		if !routed || passesEveryRequest(p.Routes) {
-			rules = s.denials(append(slices.Clip(p.Grants), localhost), on)
+			rules = denials(&s.Mesh, append(slices.Clip(p.Grants), localhost), on)
 		}
 		if len(rules) > 0 {
 			w := &s.Workload
@@ -44,13 +44,13 @@ func passesEveryRequest(routes []*Route) (passes bool) {
 }
 
 // portClause matches a port or, for 0, all that have no policy of their own.
-func (s *Set) portClause(port uint16) Clause {
+func portClause(ports []PortPolicy, port uint16) Clause {
 	m := Match{Field: FieldPort}
 	if port != 0 {
 		m.Values = []Value{{Type: Port, Number: port}}
 		return Clause{m}
 	}
-	for _, p := range s.Ports[1:] {
+	for _, p := range ports[1:] {
 		m.Not = append(m.Not, Value{Type: Port, Number: p.Port})
 	}
 	if len(m.Not) == 0 {
@@ -61,7 +61,7 @@ func (s *Set) portClause(port uint16) Clause {
 
 // denials returns rules that match the clients that no grant admits. A DENY rule cannot negate "network and identity",
 // so the addresses are split into regions in which the same grants apply: each network without those inside it.
-func (s *Set) denials(grants []*Grant, to Clause) (rules []Rule) {
+func denials(m *Mesh, grants []*Grant, to Clause) (rules []Rule) {
 	var nets []netip.Prefix
 	for _, g := range grants {
 		for _, n := range g.Networks {
@@ -85,7 +85,7 @@ func (s *Set) denials(grants []*Grant, to Clause) (rules []Rule) {
 		if len(source.Values)+len(source.Not) > 0 {
 			from = append(from, source)
 		}
-		admitted, everyone := s.admitted(grants, region)
+		admitted, everyone := admitted(m, grants, region)
 		if everyone {
 			continue
 		}
@@ -99,7 +99,7 @@ func (s *Set) denials(grants []*Grant, to Clause) (rules []Rule) {
 
 // admitted returns the principals that the grants admit from a region of addresses. everyone is set if a grant admits
 // all clients there, even those without an identity.
-func (s *Set) admitted(grants []*Grant, region netip.Prefix) (principals []Value, everyone bool) {
+func admitted(m *Mesh, grants []*Grant, region netip.Prefix) (principals []Value, everyone bool) {
 	covers := func(n Subnet) bool {
 		return within(region, n.Net) && !slices.ContainsFunc(n.Except,
 			func(x netip.Prefix) bool { return within(region, x) })
@@ -110,7 +110,7 @@ func (s *Set) admitted(grants []*Grant, region netip.Prefix) (principals []Value
 		case g.Clients == ClientsAll:
 			return nil, true
 		case g.Clients == ClientsListed:
-			principals = append(principals, g.Principals(&s.Mesh)...)
+			principals = append(principals, g.Principals(m)...)
 		default:
 			principals = append(principals, Value{Type: Present})
 		}

@@ -163,10 +163,10 @@ func (g *Grant) Principals(m *Mesh) []Value {
 	return out
 }
 
-func (s *Set) checkPorts() error {
-	for i := range s.Ports {
-		p := &s.Ports[i]
-		if i > 0 && p.Port <= s.Ports[i-1].Port {
+func checkPorts(ports []PortPolicy) error {
+	for i := range ports {
+		p := &ports[i]
+		if i > 0 && p.Port <= ports[i-1].Port {
 			return fmt.Errorf("policy set: ports[%d] is out of order", i)
 		}
 		if err := p.check(); err != nil {

@@ -191,7 +191,7 @@ func newProjection(e *Effective, c Capability) *projection {
 	policies := e.expanded
 	switch c {
 	case Ztunnel:
-		policies = slices.Concat(policies, e.set.portDenials())
+		policies = slices.Concat(policies, portDenials(e.set))
 	case HTTP:
 		v.problems = e.portProblems()
 	}

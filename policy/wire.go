@@ -59,7 +59,7 @@ func DecodeSet(data []byte) (*Set, error) {
 	if w == nil {
 		return nil, errors.New("policy set is null; it should be an object")
 	}
-	if err := w.check(); err != nil {
+	if err := checkSet(&w.Set); err != nil {
 		return nil, err
 	}
 	return &w.Set, nil

@@ -105,47 +105,57 @@ func newLog(name string, filter *logFilter, config proto.Message) *accesslogv3.A
 	}
 }
 
-// logFields returns the fields that name the workload and the chain in each inbound line. A waypoint takes the caller's
+// inboundLogger builds the access logs of one proxy's inbound listeners.
+type inboundLogger struct {
+	proxy               *Proxy
+	namespace, workload string
+}
+
+func newInboundLogger(in *proxyInputs) *inboundLogger {
+	return &inboundLogger{proxy: in.proxy, namespace: in.client.Namespace, workload: in.name}
+}
+
+// fields returns the fields that name the workload and the chain in each inbound line. A waypoint takes the caller's
 // identity and address from the filter state, because its own peer is ztunnel.
-func (o *own) logFields(chain string) map[string]string {
-	fields := map[string]string{"direction": "inbound", "namespace": o.client.Namespace, "workload": o.name, "chain": chain}
-	if o.proxy.Waypoint {
+func (l *inboundLogger) fields(chain string) map[string]string {
+	fields := map[string]string{"direction": "inbound", "namespace": l.namespace, "workload": l.workload, "chain": chain}
+	if l.proxy.Waypoint {
 		fields["downstream_peer_uri_san"] = stateText(envoy.WaypointPeerKey)
 		fields["downstream_direct_remote_address"] = stateText(envoy.WaypointSourceKey)
 	}
 	return fields
 }
 
-// inboundLogs returns the logs of an inbound chain. Plaintext TCP connections and HTTP requests are also logged while
+// chainLogs returns the logs of an inbound chain. Plaintext TCP connections and HTTP requests are also logged while
 // they are open: a connection pool, a gRPC stream or a WebSocket may never end, and must be found before STRICT is
 // switched on.
-func (o *own) inboundLogs(chain string, http bool, more ...map[string]string) []*accesslogv3.AccessLog {
-	if o.proxy.NoAccessLog {
+func (l *inboundLogger) chainLogs(chain string, http bool, more ...map[string]string) []*accesslogv3.AccessLog {
+	if l.proxy.NoAccessLog {
 		return nil
 	}
 	ended := exceptTypes(whileOpen...)
 	plain := chain == plainTCPChain || chain == plainHTTPChain || chain == httpsChain
-	if o.proxy.logLevel() == logExceptions && !plain && chain != egressLogChain {
+	if l.proxy.logLevel() == logExceptions && !plain && chain != egressLogChain {
 		ended = allFilters(ended, inboundExceptions(http))
 	}
 	logs := []*accesslogv3.AccessLog{
-		accessLog(ended, append([]map[string]string{inboundFields, o.logFields(chain)}, more...)...),
+		accessLog(ended, append([]map[string]string{inboundFields, l.fields(chain)}, more...)...),
 	}
 	if plain {
 		filter := anyFilter(onlyTypes(connected),
 			allFilters(onlyTypes(tcpPeriodic, httpPeriodic), sample("chancery.log_open", logOpenPercent)))
-		logs = append(logs, accessLog(filter, o.logFields(chain), openFields))
+		logs = append(logs, accessLog(filter, l.fields(chain), openFields))
 	}
 	return logs
 }
 
 // refusalLogs returns the logs of an inbound listener, for connections that end before a filter sees any data.
-func (o *own) refusalLogs() []*accesslogv3.AccessLog {
-	if o.proxy.NoAccessLog {
+func (l *inboundLogger) refusalLogs() []*accesslogv3.AccessLog {
+	if l.proxy.NoAccessLog {
 		return nil
 	}
 	log := func(event, reason string, filter *logFilter) *accesslogv3.AccessLog {
-		return accessLog(filter, o.logFields("%FILTER_CHAIN_NAME%"), openFields, map[string]string{
+		return accessLog(filter, l.fields("%FILTER_CHAIN_NAME%"), openFields, map[string]string{
 			"event": event, "reason": reason, "failure": "%DOWNSTREAM_TRANSPORT_FAILURE_REASON%",
 		})
 	}
@@ -168,8 +178,8 @@ func refusedCertificate() *logFilter { return satisfies(onMTLSChain + " && " + c
 // requestLogs returns the logs of an inbound HTTP chain. The field request_principal is that of the verified JWT as
 // policies match it, ISSUER/SUBJECT, or "" without one. Each request goes to one of two logs, because a condition in
 // the format needs CEL, which costs as much as the rest of the line.
-func (o *own) requestLogs(chain string) []*accesslogv3.AccessLog {
-	logs := o.inboundLogs(chain, true, envoy.DecisionFields(true), map[string]string{"request_principal": ""})
+func (l *inboundLogger) requestLogs(chain string) []*accesslogv3.AccessLog {
+	logs := l.chainLogs(chain, true, envoy.DecisionFields(true), map[string]string{"request_principal": ""})
 	if len(logs) == 0 {
 		return nil
 	}
@@ -179,6 +189,6 @@ func (o *own) requestLogs(chain string) []*accesslogv3.AccessLog {
 		return "%DYNAMIC_METADATA(" + envoy.TokenMetadata + ":payload:" + name + ")%"
 	}
 	return append(logs, accessLog(allFilters(hasClaim("sub", true), hasClaim("iss", true), ended),
-		inboundFields, o.logFields(chain), envoy.DecisionFields(true),
+		inboundFields, l.fields(chain), envoy.DecisionFields(true),
 		map[string]string{"request_principal": claim("iss") + "/" + claim("sub")}))
 }

@@ -1,7 +1,6 @@
 package ads
 
 import (
-	"context"
 	"maps"
 	"net/netip"
 	"slices"
@@ -29,6 +28,11 @@ const (
 
 // demand holds the addresses that an on-demand proxy has dialed. The stream's mutex guards it.
 type demand struct {
+	catalog    *catalog
+	keepUnused time.Duration       // see Config.KeepUnused
+	clusters   *subscription       // which clusters the proxy has, and which it has rejected
+	topics     *topicSubscriptions // has a subscription for each target
+
 	targets map[key]*dialTarget // by the key of the address's text
 	unbuilt []*dialTarget       // targets whose resources the next update must build
 	// restored are the addresses for which the proxy already had clusters when it connected. They stay here until the
@@ -42,8 +46,8 @@ type demand struct {
 	unknown, bytes int
 	// sweep is set when it is time to look for unused targets.
 	sweep bool
-	// catalog is closed when the catalog changes after the last refresh.
-	catalog <-chan struct{}
+	// catalogChanged is closed when the catalog changes after the last refresh.
+	catalogChanged <-chan struct{}
 	// refreshed is notified after each refresh, which may have made room for a blocked call of request.
 	refreshed notify.Signal
 	// streams counts the on-demand streams of the same caller.
@@ -96,110 +100,77 @@ func (d *demand) count(t *dialTarget, n int) {
 	}
 }
 
-// startOnDemand prepares the stream for a proxy that gets its destinations on demand.
-func (s *stream) startOnDemand(streams *atomic.Int32) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.demand = &demand{targets: map[key]*dialTarget{}, streams: streams}
-	s.clusters.held = map[string]string{}
-	// The interval is shorter than lookupTimeout. So if the CDS request and the first report of a connection are lost,
-	// its cluster still arrives in time.
-	s.own.usageInterval = min(reportEvery, s.server.cfg.KeepUnused/4)
-}
-
-// targets returns the proxy's dial targets, or nil if the proxy is not on demand.
-func (s *stream) targets() map[key]*dialTarget {
-	if s.demand == nil {
-		return nil
-	}
-	return s.demand.targets
-}
-
-// request makes sure that the proxy gets the clusters of an address. If the address is new and the stream is at one of
-// its limits, request blocks until there is room, ctx is canceled or the stream closes.
-func (s *stream) request(ctx context.Context, a netip.AddrPort, inner bool) error {
-	for d := s.demand; d != nil; {
-		s.mu.Lock()
-		refreshed := d.refreshed.Next()
-		full := d.targets[keyOf(a.String())] == nil && !s.hasRoomFor(a)
-		if !full && d.touch(a, inner) {
-			notify.Wake(s.wake)
-		}
-		s.mu.Unlock()
-		if !full {
-			return nil
-		}
-		select {
-		case <-refreshed:
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-s.ctx.Done():
-			return s.ctx.Err()
-		}
-	}
-	return nil
-}
-
 // hasRoomFor reports whether the stream can take a new address now.
-func (s *stream) hasRoomFor(a netip.AddrPort) bool {
-	d := s.demand
+func (d *demand) hasRoomFor(a netip.AddrPort) bool {
 	farOverLimit := d.unknown > 2*maxUnknownTargets || d.bytes > d.maxBytes()*5/4
 	if farOverLimit || len(d.unbuilt) >= maxUnbuiltTargets {
 		return false
 	}
-	return d.pending < maxPendingTargets || !s.server.catalog.find("", a).pending
+	return d.pending < maxPendingTargets || !d.catalog.find("", a).pending
 }
 
 // restoreTargets adds a target for each on-demand cluster that the proxy already had when it connected.
-func (s *stream) restoreTargets(versions map[string]string) {
+func (d *demand) restoreTargets(versions map[string]string) {
 	for name, version := range versions {
-		if a, inner, ok := parseClusterName(name); ok && len(s.demand.targets) < s.demand.maxBytes()/targetBytes {
-			s.demand.touch(a, inner)
-			s.demand.restored = append(s.demand.restored, a.Addr())
-			s.clusters.held[name] = version
+		if a, inner, ok := parseClusterName(name); ok && len(d.targets) < d.maxBytes()/targetBytes {
+			d.touch(a, inner)
+			d.restored = append(d.restored, a.Addr())
+			d.clusters.held[name] = version
 		}
 	}
+}
+
+// restoredAreDecided reports whether the catalog decides each address for which the proxy had a cluster when it
+// connected. The first response must wait for that, because it removes every cluster that it does not confirm. The
+// caller holds the catalog's lock.
+func (d *demand) restoredAreDecided() bool {
+	decided := func(ip netip.Addr) bool { return d.catalog.coverage.decides(d.topics.namespace, ip) }
+	d.restored = slices.DeleteFunc(d.restored, decided)
+	if len(d.restored) > 0 {
+		return false
+	}
+	d.restored = nil
+	return true
 }
 
 // refresh drops unused targets, and builds the resources of new and outdated ones. It calls differ with the old and
 // the new resources of each target that has changed.
-func (s *stream) refresh(differ func(old, next *resources)) {
-	d := s.demand
-	o := &s.own
+func (d *demand) refresh(in *proxyInputs, config *proxyConfig, style *style, differ func(old, next *resources)) {
 	defer d.refreshed.Notify()
-	s.drop(differ)
+	d.drop(differ)
 	// A target without a subscription was dropped while it waited for a server.
 	due := slices.DeleteFunc(d.unbuilt, func(t *dialTarget) bool { return !t.subscribed })
 	d.unbuilt = nil
 	// If the proxy's own inputs or the catalog have changed, any target may be outdated.
-	stale := s.ownStale || d.catalog == nil
+	stale := config.stale || d.catalogChanged == nil
 	select {
-	case <-d.catalog:
+	case <-d.catalogChanged:
 		stale = true
 	default:
 	}
 	if stale {
-		d.catalog = s.server.catalog.changed()
+		d.catalogChanged = d.catalog.changed()
 		due = slices.Collect(maps.Values(d.targets))
-		if public := s.server.catalog.publicRanges(o.client.Namespace); !slices.Equal(public, o.publicRanges) {
-			o.publicRanges = public
-			s.ownStale = true
+		if public := d.catalog.publicRanges(in.client.Namespace); !slices.Equal(public, config.publicRanges) {
+			config.publicRanges = public
+			config.stale = true
 		}
 	}
+	sourceOf := func(a netip.AddrPort) source { return newSource(d.catalog, in, &config.outside, style, a) }
 	rebuild := func(t *dialTarget, from source, rejection string) {
 		old := t.current()
 		d.count(t, -1)
 		t.from = from
 		t.rejection = rejection
-		t.pin.client = o.name
-		t.build(o.client)
+		t.pin.client = in.name
+		t.build(in.client)
 		d.count(t, 1)
 		differ(old, t.resources)
 	}
 	// When Envoy rejects a cluster, it keeps the previous version. That is right only if the previous version leads to
 	// the same destination. If there is none, connections would wait until they time out. If it leads elsewhere, or
 	// passes traffic through, it must not be used. In both cases the proxy gets a cluster that refuses connections.
-	for name, message := range s.clusters.rejected {
+	for name, message := range d.clusters.rejected {
 		a, _, _ := parseClusterName(name)
 		t := d.targets[keyOf(a.String())]
 		// Skip a target that is gone, already refuses connections, or is about to be built anyway.
@@ -207,15 +178,15 @@ func (s *stream) refresh(differ func(old, next *resources)) {
 			continue
 		}
 		leadsElsewhere := slices.ContainsFunc(t.resources.clusters, func(r *resource) bool {
-			return r.Name == name && !sameDestination(r.Version, s.clusters.held[name])
+			return r.Name == name && !sameDestination(r.Version, d.clusters.held[name])
 		})
-		if leadsElsewhere && s.sourceOf(a) == t.from {
+		if leadsElsewhere && sourceOf(a) == t.from {
 			rebuild(t, t.from, message)
 		}
 	}
 	for _, t := range due {
 		// Until a server has answered, connections wait, or use the clusters that the proxy already has.
-		from := s.sourceOf(t.address)
+		from := sourceOf(t.address)
 		d.setPending(t, from.pending)
 		if !from.pending && from != t.from {
 			rebuild(t, from, "")
@@ -223,18 +194,17 @@ func (s *stream) refresh(differ func(old, next *resources)) {
 	}
 }
 
-// sourceOf returns the current inputs for the resources of an address.
-func (s *stream) sourceOf(a netip.AddrPort) source {
-	o := &s.own
-	from := source{match: s.server.catalog.find(o.client.Namespace, a), style: s.style, cluster: o.client.Cluster}
+// newSource returns the current inputs for the resources of an address.
+func newSource(c *catalog, in *proxyInputs, outside *outsidePorts, style *style, a netip.AddrPort) source {
+	from := source{match: c.find(in.client.Namespace, a), style: style, cluster: in.client.Cluster}
 	switch {
 	case from.known():
-		from.closable = o.settings.Egress
+		from.closable = in.settings.Egress
 	case from.blocked:
 		from.unknown = blockedCluster
 	default:
-		from.unknown = o.unknownCluster()
-		from.outside = o.ports[a.Port()]
+		from.unknown = outside.unknownCluster()
+		from.outside = outside.ports[a.Port()]
 		if from.outside != nil {
 			from.unknown = from.outside.others
 		}
@@ -244,8 +214,7 @@ func (s *stream) sourceOf(a netip.AddrPort) source {
 
 // drop removes the unused targets, and the least recently used ones if the stream is over a limit. Envoy lets the
 // connections and requests of a removed cluster finish.
-func (s *stream) drop(differ func(old, next *resources)) {
-	d := s.demand
+func (d *demand) drop(differ func(old, next *resources)) {
 	overLimit := d.overLimit()
 	if !overLimit && !d.sweep {
 		return
@@ -253,7 +222,7 @@ func (s *stream) drop(differ func(old, next *resources)) {
 	d.sweep = false
 	// A cluster that Envoy has not acknowledged must stay, because connections may still be waiting for it.
 	unanswered := map[string]bool{}
-	for _, sent := range s.clusters.unanswered {
+	for _, sent := range d.clusters.unanswered {
 		for _, r := range sent.Resources {
 			unanswered[r.Name] = true
 		}
@@ -273,10 +242,10 @@ func (s *stream) drop(differ func(old, next *resources)) {
 			excess = d.pending > maxPendingTargets/2 && idle > lookupTimeout
 		}
 		// A target with neither a source nor a pending lookup still waits to be built.
-		if (t.from.style != nil || t.pending) && !awaited && (excess || idle > s.server.cfg.KeepUnused) {
+		if (t.from.style != nil || t.pending) && !awaited && (excess || idle > d.keepUnused) {
 			d.count(t, -1)
 			d.setPending(t, false)
-			s.release(t)
+			d.topics.release(t)
 			delete(d.targets, keyOf(t.address.String()))
 			differ(t.current(), none)
 		}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net/netip"
 	"sync/atomic"
 	"time"
 
@@ -18,6 +19,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/internal/notify"
 	"github.com/chancery-project/chancery/sds/socket"
 )
 
@@ -55,7 +57,7 @@ func proxyIDOf(ctx context.Context, p *Proxy) proxyID {
 
 // attach makes st the ADS stream that gets its proxy's requests and reports, until detach is called.
 func (s *Server) attach(st *stream) (detach func()) {
-	id := proxyIDOf(st.ctx, st.own.proxy)
+	id := proxyIDOf(st.ctx, st.inputs.proxy)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.callers[id.caller] == nil {
@@ -63,7 +65,7 @@ func (s *Server) attach(st *stream) (detach func()) {
 	}
 	streams := s.callers[id.caller]
 	streams.Add(1)
-	if st.own.proxy.captured() {
+	if st.inputs.proxy.captured() {
 		st.startOnDemand(streams)
 	}
 	s.byProxy[id] = st
@@ -251,4 +253,51 @@ func (r sharedLogRegistrar) RegisterService(desc *grpc.ServiceDesc, impl any) {
 		return
 	}
 	r.ServiceRegistrar.RegisterService(desc, impl)
+}
+
+// startOnDemand prepares the stream for a proxy that gets its destinations on demand.
+func (s *stream) startOnDemand(streams *atomic.Int32) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.demand = &demand{
+		catalog: &s.server.catalog, keepUnused: s.server.cfg.KeepUnused, clusters: &s.clusters, topics: &s.topics,
+		targets: map[key]*dialTarget{}, streams: streams,
+	}
+	s.clusters.held = map[string]string{}
+	// The interval is shorter than lookupTimeout. So if the CDS request and the first report of a connection are lost,
+	// its cluster still arrives in time.
+	s.config.usageInterval = min(reportEvery, s.server.cfg.KeepUnused/4)
+}
+
+// targets returns the proxy's dial targets, or nil if the proxy is not on demand.
+func (s *stream) targets() map[key]*dialTarget {
+	if s.demand == nil {
+		return nil
+	}
+	return s.demand.targets
+}
+
+// request makes sure that the proxy gets the clusters of an address. If the address is new and the stream is at one of
+// its limits, request blocks until there is room, ctx is canceled or the stream closes.
+func (s *stream) request(ctx context.Context, a netip.AddrPort, inner bool) error {
+	for d := s.demand; d != nil; {
+		s.mu.Lock()
+		refreshed := d.refreshed.Next()
+		full := d.targets[keyOf(a.String())] == nil && !d.hasRoomFor(a)
+		if !full && d.touch(a, inner) {
+			notify.Wake(s.wake)
+		}
+		s.mu.Unlock()
+		if !full {
+			return nil
+		}
+		select {
+		case <-refreshed:
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-s.ctx.Done():
+			return s.ctx.Err()
+		}
+	}
+	return nil
 }

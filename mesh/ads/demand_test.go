@@ -33,7 +33,7 @@ func onDemandStream(t *testing.T) (s *stream, update func(answer bool)) {
 		Policies: func() (*policy.Effective, <-chan struct{}) { return policies, nil },
 		Trust:    func() (*Trust, <-chan struct{}) { return &Trust{Local: []string{"td"}}, nil },
 	})
-	s.own.proxy = &Proxy{HasInternalListeners: true}
+	s.inputs.proxy = &Proxy{HasInternalListeners: true}
 	t.Cleanup(server.attach(s))
 	handle := func(nonce string) {
 		if err := s.handle(&discoveryv3.DeltaDiscoveryRequest{TypeUrl: ClusterType, ResponseNonce: nonce}); err != nil {

@@ -55,14 +55,15 @@ func TestEndpointsOfOtherNamesAreNotSent(t *testing.T) {
 	after := outbound(destination("spiffe://td/b", true), style{})
 	old := before.endpoints[0]
 	next := after.endpoints[0]
-	s := &stream{sent: map[key]*resources{keyOf("shop/web"): after}, subscribed: []key{keyOf(old.Name)}}
+	sent := &stream{sent: map[key]*resources{keyOf("shop/web"): after}}
+	s := &endpointNames{subscribed: []key{keyOf(old.Name)}}
 	s.asked = []edsName{edsNameOf(old.Name)}
-	if len(s.wanted([]*resource{next})) > 0 {
+	if len(s.wanted([]*resource{next}, sent.resourcesOf)) > 0 {
 		t.Error("a proxy with the previous cluster got endpoints")
 	}
 	s.subscribed = []key{keyOf(next.Name)}
 	s.asked = []edsName{edsNameOf(next.Name)}
-	if !slices.Equal(s.wanted(nil), []*resource{next}) {
+	if !slices.Equal(s.wanted(nil, sent.resourcesOf), []*resource{next}) {
 		t.Error("a proxy with the new cluster did not get its endpoints")
 	}
 }
@@ -105,17 +106,17 @@ func TestEndpointsOfOtherPodsRebuildNoListener(t *testing.T) {
 	} {
 		s := newStream(t.Context(), New(Config{}), &Workload{})
 		s.style = &style{explicit: true}
-		s.own.client.Namespace = "shop"
-		s.own.proxy = &Proxy{IPs: []netip.Addr{self}, Outbound: []Outbound{{Destination: "shop/web", Port: 80}}}
-		s.own.policies = pkitest.Must(policy.NewEffective(&policy.Set{
+		s.inputs.client.Namespace = "shop"
+		s.inputs.proxy = &Proxy{IPs: []netip.Addr{self}, Outbound: []Outbound{{Destination: "shop/web", Port: 80}}}
+		s.inputs.policies = pkitest.Must(policy.NewEffective(&policy.Set{
 			Workload: policy.Workload{Namespace: "shop"}, Peer: policy.PeerModes{Mode: policy.Strict},
 			Mesh: policy.Mesh{RootNamespace: "istio-system", TrustDomains: []string{"td"}, Paths: policy.PathBase},
 		}))
 		follow := func(d *mesh.Destination) (rebuilds, differs bool) {
-			s.ownStale = false
+			s.config.stale = false
 			s.follow(notify.Update[*entry]{Put: map[string]*entry{d.Name: {destination: d}}},
 				func(_, _ *resources) { differs = true })
-			return s.ownStale, differs
+			return s.config.stale, differs
 		}
 		if rebuilds, _ := follow(destination("spiffe://td/a", true)); !rebuilds {
 			t.Fatal("a new destination rebuilds no listener")

@@ -52,15 +52,25 @@ var lookups = func() *corev3.ConfigSource {
 	}
 }()
 
-// addDispatch adds the resources that capture outbound connections for an on-demand proxy.
-func (o *own) addDispatch(r *resources) {
-	listeners := o.innerListeners()
-	for _, p := range o.namedPorts() {
+// dispatchBuilder builds the listeners that take an on-demand proxy's outbound connections.
+type dispatchBuilder struct {
+	proxy         *Proxy
+	egress        bool // see mesh.Settings.Egress
+	outside       *outsidePorts
+	hosts         *namedHosts
+	publicRanges  []netip.Prefix // the public ranges for which the proxy requests clusters; see ranges.go
+	usageInterval time.Duration  // how often it reports each open outbound connection
+}
+
+// addTo adds the resources that capture outbound connections for an on-demand proxy.
+func (b *dispatchBuilder) addTo(r *resources) {
+	listeners := innerListeners(b.proxy.logLevel(), b.egress)
+	for _, p := range b.outside.namedPorts() {
 		name := byNameListener(p.number)
-		listeners = append(listeners, makeInternal(o.namedListener(p), name))
+		listeners = append(listeners, makeInternal(b.hosts.listener(p), name))
 		r.clusters = append(r.clusters, newResource(name, outsideHop(name, name, p.others, "")))
 	}
-	for _, l := range append(listeners, o.dispatchListener()) {
+	for _, l := range append(listeners, b.listener()) {
 		r.listeners = append(r.listeners, newResource(l.Name, l))
 	}
 }
@@ -68,36 +78,28 @@ func (o *own) addDispatch(r *resources) {
 // byNameListener names the internal listener for a port of destinations that are dialed by name, and its cluster.
 func byNameListener(port uint16) string { return fmt.Sprint(byNamePrefix, port) }
 
-// unknownCluster returns the cluster for addresses that are not in the mesh.
-func (o *own) unknownCluster() string {
-	if o.passthrough {
-		return passthroughCluster
-	}
-	return blockedCluster
-}
-
-// dispatchListener returns the listener for captured connections. Changes of the mesh affect only its matcher.
-func (o *own) dispatchListener() *listenerv3.Listener {
-	logs := o.proxy.logLevel().outbound()
+// listener returns the listener for captured connections. Changes of the mesh affect only its matcher.
+func (b *dispatchBuilder) listener() *listenerv3.Listener {
+	logs := b.proxy.logLevel().outbound()
 	l := &listenerv3.Listener{
 		Name: captureListener, Address: addressOf(netip.AddrPortFrom(loopback, OutboundPort)),
 		TrafficDirection: corev3.TrafficDirection_OUTBOUND,
 		ListenerFilters:  []*listenerv3.ListenerFilter{originalDestination()},
 		FilterChains: []*listenerv3.FilterChain{
-			o.onDemandChain(),
+			b.onDemandChain(),
 			{Name: byNameChain, Filters: hopFilters(byNameChain+"|%DOWNSTREAM_LOCAL_PORT%",
 				tcpProxy("dispatch", blockedCluster, nil))},
 		},
 	}
-	for _, cluster := range slices.Compact([]string{blockedCluster, o.unknownCluster()}) {
+	for _, cluster := range slices.Compact([]string{blockedCluster, b.outside.unknownCluster()}) {
 		chain := tcpChain(cluster, logs)
 		chain.Name = cluster
 		l.FilterChains = append(l.FilterChains, chain)
 	}
 	port := input("port", &inputsv3.DestinationPortInput{})
-	public := useChain(o.unknownCluster())
+	public := useChain(b.outside.unknownCluster())
 	cases := map[string]*onMatch{}
-	for number, p := range o.ports {
+	for number, p := range b.outside.ports {
 		others := public
 		if len(p.names) > 0 || p.explains {
 			others = useChain(byNameChain)
@@ -110,8 +112,8 @@ func (o *own) dispatchListener() *listenerv3.Listener {
 	// A connection to the listener's own port would loop, so it is blocked. For an address that may be in the mesh, the
 	// proxy asks the agent. Any other address is decided by its port.
 	l.FilterChainMatcher = byValue(port, map[string]*onMatch{strconv.Itoa(OutboundPort): useChain(blockedCluster)},
-		ifDialed(slices.Concat(privateRanges, o.publicRanges), useChain(onDemandChain), public))
-	o.alsoListen(l, netip.AddrPortFrom(netip.IPv6Loopback(), OutboundPort))
+		ifDialed(slices.Concat(privateRanges, b.publicRanges), useChain(onDemandChain), public))
+	alsoListen(b.proxy, l, netip.AddrPortFrom(netip.IPv6Loopback(), OutboundPort))
 	return l
 }
 
@@ -134,10 +136,10 @@ func ifAddress(address proto.Message, ranges []netip.Prefix, then, otherwise *on
 // onDemandChain returns the filter chain for addresses that may be in the mesh. It reports its connections, so that the
 // agent knows which addresses are in use. An Envoy process requests each cluster name only once. So the report of a
 // new connection also makes the agent send a cluster again that it has dropped.
-func (o *own) onDemandChain() *listenerv3.FilterChain {
-	p := tcpProxy("outbound", blockedCluster, onlyIf(o.proxy.logLevel().outbound(), endedConnections()))
+func (b *dispatchBuilder) onDemandChain() *listenerv3.FilterChain {
+	p := tcpProxy("outbound", blockedCluster, onlyIf(b.proxy.logLevel().outbound(), endedConnections()))
 	p.AccessLogOptions = &tcpproxyv3.TcpProxy_TcpAccessLogOptions{
-		AccessLogFlushInterval: durationpb.New(o.usageInterval), FlushAccessLogOnStart: true,
+		AccessLogFlushInterval: durationpb.New(b.usageInterval), FlushAccessLogOnStart: true,
 	}
 	reported := onlyTypes(datav3.AccessLogType_TcpConnectionStart, tcpPeriodic)
 	p.AccessLog = append(p.AccessLog, newLog("agent", reported, usageLog))

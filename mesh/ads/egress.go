@@ -1,9 +1,8 @@
 package ads
 
 import (
-	"cmp"
 	"fmt"
-	"maps"
+	"iter"
 	"net/netip"
 	"slices"
 	"strings"
@@ -27,29 +26,21 @@ import (
 // egressPrefix starts the names of the listener and the clusters of Kuma's egress.
 const egressPrefix = "egress|"
 
-// needsExternal reports whether the proxy's own resources depend on a destination outside the mesh.
-func (o *own) needsExternal(d *mesh.Destination) bool {
-	return o.isEgressOf(d) || (o.proxy.captured() && d.Preloaded() && d.ExistsFor(o.client))
+// egressBuilder builds the listener, the clusters and the routes of Kuma's egress.
+type egressBuilder struct {
+	proxy    *Proxy
+	trust    Trust
+	logs     *inboundLogger
+	backends iter.Seq2[*mesh.Destination, *mesh.Backend]
 }
 
-// isEgressOf reports whether the proxy is the egress for any backend of a destination.
-func (o *own) isEgressOf(d *mesh.Destination) bool {
-	return d.External != nil && len(d.External.ServedBy(o.client)) > 0
+func newEgressBuilder(in *proxyInputs) *egressBuilder {
+	return &egressBuilder{proxy: in.proxy, trust: in.trust, logs: newInboundLogger(in), backends: in.egressBackends}
 }
 
-// egressPort returns the port on which the proxy serves as the egress, or 0.
-func (o *own) egressPort() uint16 {
-	for _, d := range o.related {
-		if o.isEgressOf(d) {
-			return d.External.Egress.Port
-		}
-	}
-	return 0
-}
-
-// addEgress adds a cluster for each backend, and a listener that selects one by the server name.
-func (o *own) addEgress(r *resources, port uint16) {
-	ips := o.proxy.IPs
+// addTo adds a cluster for each backend, and a listener that selects one by the server name.
+func (e *egressBuilder) addTo(r *resources, port uint16) {
+	ips := e.proxy.IPs
 	if len(ips) == 0 {
 		ips = []netip.Addr{netip.IPv4Unspecified()}
 	}
@@ -64,11 +55,11 @@ func (o *own) addEgress(r *resources, port uint16) {
 			&listenerv3.AdditionalAddress{Address: addressOf(netip.AddrPortFrom(ip, port))})
 	}
 	byName := map[string]*onMatch{}
-	for d, b := range o.egressBackends {
+	for d, b := range e.backends {
 		cluster := egressPrefix + b.Name
 		direct := &mesh.Port{Endpoints: []mesh.Endpoint{{Address: b.Address, Port: b.Port, Backend: b.Name}}}
-		r.clusters = append(r.clusters, newResource(cluster, externalCluster(cluster, d, direct, o.trust)))
-		chain := o.egressChain(b, cluster, d.External.Report)
+		r.clusters = append(r.clusters, newResource(cluster, externalCluster(cluster, d, direct, e.trust)))
+		chain := e.chain(b, cluster, d.External.Report)
 		l.FilterChains = append(l.FilterChains, chain)
 		byName[b.SNI()] = useChain(chain.Name)
 	}
@@ -76,29 +67,17 @@ func (o *own) addEgress(r *resources, port uint16) {
 	r.addReachable(l)
 }
 
-// egressBackends yields the backends for which the proxy is the egress, with their destinations.
-func (o *own) egressBackends(yield func(*mesh.Destination, *mesh.Backend) bool) {
-	for _, name := range slices.Sorted(maps.Keys(o.related)) {
-		d := o.related[name]
-		for _, b := range cmp.Or(d.External, new(mesh.External)).ServedBy(o.client) {
-			if !yield(d, b) {
-				return
-			}
-		}
-	}
-}
-
-// egressChain returns a backend's chain. Envoy ignores its match, because the listener has a matcher, but removing it
+// chain returns a backend's chain. Envoy ignores its match, because the listener has a matcher, but removing it
 // would drain the chain.
-func (o *own) egressChain(b *mesh.Backend, cluster string, report bool) *listenerv3.FilterChain {
+func (e *egressBuilder) chain(b *mesh.Backend, cluster string, report bool) *listenerv3.FilterChain {
 	chain := func(name string, filters ...*listenerv3.Filter) *listenerv3.FilterChain {
 		return &listenerv3.FilterChain{
 			Name: name, Filters: filters, FilterChainMatch: &listenerv3.FilterChainMatch{ServerNames: []string{b.SNI()}},
-			TransportSocket: meshServer(o.trust, o.proxy.clientRoots()),
+			TransportSocket: meshServer(e.trust, e.proxy.clientRoots()),
 		}
 	}
 	stats := "egress_" + strings.ReplaceAll(b.Name, ".", "_")
-	logs := o.inboundLogs(egressLogChain, false)
+	logs := e.logs.chainLogs(egressLogChain, false)
 	rules, shadow := egressAccess(b, report)
 	closeDenied := networkFilter("rbac", &tcprbacv3.RBAC{StatPrefix: stats + ".", Rules: rules, ShadowRules: shadow})
 	if b.Protocol == mesh.TCP {
@@ -116,11 +95,11 @@ func (o *own) egressChain(b *mesh.Backend, cluster string, report bool) *listene
 	return chain(name, networkFilter("http", m))
 }
 
-// egressRoutes returns the routes of all HTTP backends, each with its permissions. Those are not in the filter chains,
+// routes returns the routes of all HTTP backends, each with its permissions. Those are not in the filter chains,
 // because a pooled connection keeps its chain, but follows the routes.
-func (o *own) egressRoutes() *routev3.RouteConfiguration {
+func (e *egressBuilder) routes() *routev3.RouteConfiguration {
 	var all []*routev3.Route
-	for d, b := range o.egressBackends {
+	for d, b := range e.backends {
 		if b.Protocol == mesh.TCP {
 			continue
 		}

@@ -2,25 +2,16 @@ package ads
 
 import (
 	"path/filepath"
-	"slices"
 
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
-	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
-	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
-	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 	tlsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/tls/v3"
 	upstreamv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/upstreams/http/v3"
 	discoveryv3 "github.com/envoyproxy/go-control-plane/envoy/service/discovery/v3"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/anypb"
-	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/chancery-project/chancery/mesh"
-	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/envoy"
-	"github.com/chancery-project/chancery/policy/gateway"
-	"github.com/chancery-project/chancery/policy/wasm/closer"
 	"github.com/chancery-project/chancery/sds/xds"
 )
 
@@ -62,76 +53,10 @@ func certificateSource(c *tlsv3.TlsCertificate) ([]byte, error) {
 	})}})
 }
 
-// edge returns the workload's gateway settings, which come from its labels.
-func (o *own) edge() gateway.Edge { return o.policies.Set().Workload.Edge() }
-
-// httpChain returns the name of an HTTP chain in its listener, which has a suffix on a gateway with strict paths. The
-// chain's logs and filters use the name without the suffix.
-func (o *own) httpChain(name string) string {
-	if o.edge().StrictPaths {
-		return name + "-2" // another name would drain the chain
-	}
-	return name
-}
-
-// portMatcher returns the matcher of one port. On an HTTPS port, no connection reaches the application unparsed. port
-// is the application's port, and dialed is the one that clients dial. They differ only for an explicit listener.
-func (o *own) portMatcher(port, dialed uint16, declared mesh.Protocol) *matcher {
-	mode := o.modes.at(port)
-	https := useChain(o.httpChain(httpsChain))
-	switch {
-	case !o.edge().Terminates(port):
-		return o.selectChain(port, dialed, mode, o.protocolAt(port, declared))
-	case mode == policy.Disable:
-		return ifTLS(https, https)
-	case mode == policy.Permissive:
-		return ifTLS(ifALPN(slices.Concat(meshHTTP, meshTCP), o.httpChain(mtlsHTTPChain), https), https)
-	}
-	return o.selectChain(port, dialed, mode, mesh.HTTP)
-}
-
-// terminatingChain returns httpsChain. Envoy selects among the certificates by SNI, and otherwise takes the first.
-func (o *own) terminatingChain(cluster, scope string) *listenerv3.FilterChain {
-	c := &tlsv3.CommonTlsContext{
-		AlpnProtocols: []string{"h2", "http/1.1"},
-		TlsParams:     &tlsv3.TlsParameters{TlsMinimumProtocolVersion: tlsv3.TlsParameters_TLSv1_2},
-	}
-	for _, path := range o.proxy.Certificates {
-		c.TlsCertificateSdsSecretConfigs = append(c.TlsCertificateSdsSecretConfigs, &tlsv3.SdsSecretConfig{
-			Name: httpsChain, SdsConfig: &corev3.ConfigSource{
-				ResourceApiVersion: corev3.ApiVersion_V3,
-				ConfigSourceSpecifier: &corev3.ConfigSource_PathConfigSource{
-					PathConfigSource: &corev3.PathConfigSource{Path: path},
-				},
-			},
-		})
-	}
-	return &listenerv3.FilterChain{
-		Name: o.httpChain(httpsChain), Filters: o.inboundHTTP(httpsChain, cluster, scope),
-		TransportSocket:               tlsSocket(&tlsv3.DownstreamTlsContext{CommonTlsContext: c}),
-		TransportSocketConnectTimeout: durationpb.New(closer.HandshakeTimeout),
-	}
-}
-
-// atEdge adapts an inbound connection manager to a gateway.
-func (o *own) atEdge(m *hcmv3.HttpConnectionManager, chain, cluster string) {
-	envoy.AdaptToGateway(m, o.edge())
-	if chain != httpsChain {
-		return
-	}
-	limitHTTPS(m)
-	// Browsers choose HTTP/2, which few applications accept without TLS. Only gRPC needs it.
-	for _, r := range m.GetRouteConfig().VirtualHosts[0].Routes {
-		if r.Match.Grpc == nil {
-			r.GetRoute().ClusterSpecifier = &routev3.RouteAction_Cluster{Cluster: cluster + http1Suffix}
-		}
-	}
-}
-
 // withTwin returns a cluster that leads to the application, and also its HTTP/1.1 twin if the proxy terminates TLS; see
 // atEdge.
-func (o *own) withTwin(c *clusterv3.Cluster) []*clusterv3.Cluster {
-	if len(o.proxy.Certificates) == 0 {
+func withTwin(proxy *Proxy, c *clusterv3.Cluster) []*clusterv3.Cluster {
+	if len(proxy.Certificates) == 0 {
 		return []*clusterv3.Cluster{c}
 	}
 	twin := proto.CloneOf(c)

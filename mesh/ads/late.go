@@ -3,14 +3,10 @@ package ads
 import (
 	"context"
 	"fmt"
-	"slices"
-	"strconv"
-	"strings"
 	"sync"
 	"time"
 
 	accesslogv3 "github.com/envoyproxy/go-control-plane/envoy/config/accesslog/v3"
-	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
 	datav3 "github.com/envoyproxy/go-control-plane/envoy/data/accesslog/v3"
 	grpclogv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/access_loggers/grpc/v3"
@@ -21,7 +17,6 @@ import (
 	tcpproxyv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/tcp_proxy/v3"
 	inputsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/matching/common_inputs/network/v3"
 	"google.golang.org/protobuf/proto"
-	"google.golang.org/protobuf/types/known/structpb"
 
 	"github.com/chancery-project/chancery/internal/notify"
 )
@@ -47,14 +42,6 @@ const (
 	// minus sign marks a port with another protocol. For example, a version ends with ";8080;-3306".
 	answeredMark = ";"
 )
-
-// answers are the ports, as clients dial them, on which the application has answered. http lists those with an HTTP
-// answer, and others those with an answer in another protocol. Each list is sorted.
-type answers struct{ http, others []uint16 }
-
-func (a *answers) onlyHTTP(port uint16) bool {
-	return slices.Contains(a.http, port) && !slices.Contains(a.others, port)
-}
 
 // announceLate comes before the TCP proxy of a client's listener that detects the protocol. It puts alpnLate into the
 // ALPN if the listener has waited about detectFor for the client's first bytes.
@@ -118,17 +105,6 @@ func agentLog(name string) proto.Message {
 	return config
 }
 
-// listAnswered adds the ports with an answer to a cluster of the application, which ends their reports.
-func (o *own) listAnswered(c *clusterv3.Cluster) *clusterv3.Cluster {
-	ports := new(structpb.ListValue)
-	for _, port := range o.answered.http {
-		ports.Values = append(ports.Values, structpb.NewNumberValue(float64(port)))
-	}
-	c.Metadata = metadataOf(clusterMetadata,
-		&structpb.Struct{Fields: map[string]*structpb.Value{answeredKey: structpb.NewListValue(ports)}})
-	return c
-}
-
 // takeAnswer records that the application has answered HTTP on the port of an entry of answersLogName.
 func (s *Server) takeAnswer(ctx context.Context, id proxyID, e *datav3.AccessLogCommon) error {
 	return s.recordAnswer(ctx, id, int(addrPortOf(e.GetDownstreamLocalAddress()).Port()))
@@ -142,53 +118,16 @@ func (s *Server) takeOther(ctx context.Context, id proxyID, e *datav3.AccessLogC
 	return s.recordAnswer(ctx, id, -int(addrPortOf(e.GetDownstreamLocalAddress()).Port()))
 }
 
-// recordAnswer calls addAnswered on a proxy's ADS stream. The port is negative for a protocol other than HTTP.
+// recordAnswer adds a port to the answers of a proxy. The port is negative for a protocol other than HTTP.
 func (s *Server) recordAnswer(ctx context.Context, id proxyID, port int) error {
 	st, err := s.streamOf(ctx, id)
 	if err == nil {
 		st.mu.Lock()
 		defer st.mu.Unlock()
-		st.addAnswered(port)
+		if st.config.answered.add(port) {
+			st.config.stale = true
+			notify.Wake(st.wake)
+		}
 	}
 	return err
-}
-
-// addAnswered records a port that clients dial, which is negative for another protocol than HTTP. mu is held.
-func (s *stream) addAnswered(signed int) {
-	list := &s.own.answered.http
-	if signed < 0 {
-		list = &s.own.answered.others
-	}
-	port := uint16(max(signed, -signed))
-	if at, known := slices.BinarySearch(*list, port); !known && port != 0 && len(*list) < maxAnswered {
-		*list = slices.Insert(*list, at, port)
-		s.ownStale = true
-		notify.Wake(s.wake)
-	}
-}
-
-// markAnswered adds the answered ports to the versions of the inbound listeners and clusters.
-func (o *own) markAnswered(r *resources) {
-	marks := ""
-	for _, port := range o.answered.http {
-		marks += fmt.Sprint(answeredMark, port)
-	}
-	for _, port := range o.answered.others {
-		marks += fmt.Sprint(answeredMark+"-", port)
-	}
-	for _, x := range slices.Concat(r.listeners, r.clusters) {
-		if strings.HasPrefix(x.Name, inboundCluster) {
-			x.Version += marks
-		}
-	}
-}
-
-// restoreAnswered reads the ports from the versions that a proxy has. mu is held.
-func (s *stream) restoreAnswered(versions map[string]string) {
-	for _, version := range versions {
-		for _, text := range strings.Split(version, answeredMark)[1:] {
-			port, _ := strconv.Atoi(text)
-			s.addAnswered(port)
-		}
-	}
 }

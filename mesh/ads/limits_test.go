@@ -32,6 +32,6 @@ func TestRequestsOfAProxyThatDoesNotReadAreBounded(t *testing.T) {
 	accept(s.handle(r))
 	accept(s.handle(r))
 	if err := s.handle(r); status.Code(err) != codes.ResourceExhausted {
-		t.Errorf("with %d names waiting: %v", len(s.asked), err)
+		t.Errorf("with %d names waiting: %v", len(s.endpointNames.asked), err)
 	}
 }

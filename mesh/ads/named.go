@@ -3,6 +3,7 @@ package ads
 import (
 	"cmp"
 	"fmt"
+	"net/netip"
 	"strings"
 	"sync"
 
@@ -17,14 +18,9 @@ import (
 	tcpstatev3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/set_filter_state/v3"
 	sniv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/sni_dynamic_forward_proxy/v3"
 	inputsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/matching/common_inputs/network/v3"
-	discoveryv3 "github.com/envoyproxy/go-control-plane/envoy/service/discovery/v3"
-	rdsv3 "github.com/envoyproxy/go-control-plane/envoy/service/route/v3"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/anypb"
 
-	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/mesh"
 )
 
@@ -55,14 +51,26 @@ type hostPath struct {
 	namesServer bool
 }
 
+// namedHosts builds the listeners, routes and clusters for the destinations that one proxy recognizes by name.
+type namedHosts struct {
+	proxy    *Proxy
+	trust    Trust
+	networks []netip.Prefix // see mesh.Settings.Networks
+	outside  *outsidePorts
+}
+
+func newNamedHosts(in *proxyInputs, outside *outsidePorts) *namedHosts {
+	return &namedHosts{proxy: in.proxy, trust: in.trust, networks: in.settings.Networks, outside: outside}
+}
+
 // pathOf returns the path to a port of a destination that is dialed by name. socket is nil unless Envoy's dynamic
 // forward proxy serves the path.
-func (o *own) pathOf(d *mesh.Destination, port uint16) (_ hostPath, socket *corev3.TransportSocket) {
+func (h *namedHosts) pathOf(d *mesh.Destination, port uint16) (_ hostPath, socket *corev3.TransportSocket) {
 	p := portOf(d, port)
 	to := hostPath{cluster: clusterName(d.Name, port), guarded: outsideOf(d).Kind == mesh.ByWildcard}
 	to.namesServer = to.guarded && startsTLS(d) && p.TLS.SNI == ""
 	switch {
-	case o.passthrough && !altersTraffic(d):
+	case h.outside.passthrough && !altersTraffic(d):
 		return hostPath{cluster: passthroughCluster}, nil
 	case d.OnlyRefuses() || (len(p.Endpoints) == 0 && d.Outside != nil):
 		return hostPath{cluster: blockedCluster}, nil
@@ -74,7 +82,7 @@ func (o *own) pathOf(d *mesh.Destination, port uint16) (_ hostPath, socket *core
 		e.Address = stateText(hostState)
 	}
 	to.forwardTo = fmt.Sprint(e.Address, ":", e.Port)
-	socket = socketOf(d, p, o.trust)
+	socket = socketOf(d, p, h.trust)
 	if socket == rawSocket() && d.Outside != nil { // share a cluster, because each has a copy of every cached host
 		to.cluster = "hosts"
 		if to.guarded {
@@ -97,21 +105,21 @@ func (to hostPath) state(name string) []*statev3.FilterStateValue {
 }
 
 // addForwarding adds the clusters of the forwarded names.
-func (o *own) addForwarding(r *resources) {
+func (h *namedHosts) addForwarding(r *resources) {
 	added := map[string]bool{}
-	for _, p := range o.ports {
+	for _, p := range h.outside.ports {
 		for _, d := range p.names {
-			if to, socket := o.pathOf(d, p.number); socket != nil && !added[to.cluster] {
+			if to, socket := h.pathOf(d, p.number); socket != nil && !added[to.cluster] {
 				added[to.cluster] = true
-				r.clusters = append(r.clusters, newResource(to.cluster, o.forwardCluster(to, socket)))
+				r.clusters = append(r.clusters, newResource(to.cluster, h.forwardCluster(to, socket)))
 			}
 		}
 	}
 }
 
-// namedListener returns the listener for the captured connections to a port whose address selects no destination. It
+// listener returns the listener for the captured connections to a port whose address selects no destination. It
 // selects one by the TLS server name or the Host. The caller makes it an internal listener, and names it.
-func (o *own) namedListener(p *outsidePort) *listenerv3.Listener {
+func (h *namedHosts) listener(p *outsidePort) *listenerv3.Listener {
 	l := &listenerv3.Listener{StatPrefix: "outbound", TrafficDirection: corev3.TrafficDirection_OUTBOUND}
 	detect(l, tlsInspector(), httpInspector())
 	if p.waits {
@@ -121,7 +129,7 @@ func (o *own) namedListener(p *outsidePort) *listenerv3.Listener {
 		l.FilterChains = append(l.FilterChains, &listenerv3.FilterChain{Name: name, Filters: filters})
 		return useChain(name)
 	}
-	logs := o.proxy.logLevel().outbound(map[string]string{"host": stateText(hostState)})
+	logs := h.proxy.logLevel().outbound(map[string]string{"host": stateText(hostState)})
 	// The cluster for connections without a known name comes from outsideHop.
 	const others = "%DYNAMIC_METADATA(" + clusterMetadata + ":" + othersKey + ")%"
 	m := httpProxy("outbound", "", logs, httpFilter(hostFilter, &httpstatev3.Config{}))
@@ -137,7 +145,7 @@ func (o *own) namedListener(p *outsidePort) *listenerv3.Listener {
 	// A late request must not pass through.
 	otherTCP := chain("others", selectCluster(others), httpGuard(), networkFilter("tcp", byAddress))
 	otherTLS := otherTCP
-	if !o.passthrough {
+	if !h.outside.passthrough {
 		selectAndName := selectCluster(others, textState(hostState, serverName))
 		otherTLS = chain("others-tls", selectAndName, networkFilter("tcp", byAddress))
 	} else if p.others == blockedCluster {
@@ -146,17 +154,17 @@ func (o *own) namedListener(p *outsidePort) *listenerv3.Listener {
 	var cases []*matchCase
 	chains := map[hostPath]*onMatch{}
 	for _, d := range p.names {
-		to, _ := o.pathOf(d, p.number)
-		// The names of HTTP ports are matched by namedRoutes. TLS to an external destination's HTTP port is treated as
+		to, _ := h.pathOf(d, p.number)
+		// The names of HTTP ports are matched by namedHosts.routes. TLS to an external destination's HTTP port is treated as
 		// TLS to an unknown address.
 		if portOf(d, p.number).Protocol != mesh.TCP {
 			if d.External == nil {
 				continue
 			}
-			to = hostPath{cluster: o.unknownCluster()} // and not that of a wildcard
+			to = hostPath{cluster: h.outside.unknownCluster()} // and not that of a wildcard
 		}
 		if chains[to] == nil {
-			chains[to] = chain(fmt.Sprint(to), o.serverNameFilters(to, logs)...)
+			chains[to] = chain(fmt.Sprint(to), h.serverNameFilters(to, logs)...)
 		}
 		cases = append(cases, ifServerName(d.DialedName(), chains[to]))
 	}
@@ -192,19 +200,19 @@ func ifServerName(name string, then *onMatch) *matchCase {
 }
 
 // serverNameFilters returns the filters of the chain for the TLS connections whose server name leads to a path.
-func (o *own) serverNameFilters(to hostPath, logs []*accesslogv3.AccessLog) []*listenerv3.Filter {
+func (h *namedHosts) serverNameFilters(to hostPath, logs []*accesslogv3.AccessLog) []*listenerv3.Filter {
 	filters := []*listenerv3.Filter{
 		networkFilter(hostFilter, &tcpstatev3.Config{OnNewConnection: to.state(serverName)}),
 	}
 	if to.forwardTo != "" { // unlike the router, the TCP proxy cannot wait for DNS
-		filters = append(filters, networkFilter("resolve", &sniv3.FilterConfig{DnsCacheConfig: o.dnsCache(to.guarded)}))
+		filters = append(filters, networkFilter("resolve", &sniv3.FilterConfig{DnsCacheConfig: h.dnsCache(to.guarded)}))
 	}
 	return append(filters, tcpChain(to.cluster, logs).Filters...)
 }
 
-// namedRoutes returns the routes of a port, with one virtual host for each path. p is nil if the port has no
+// routes returns the routes of a port, with one virtual host for each path. p is nil if the port has no
 // destinations.
-func (o *own) namedRoutes(name string, p *outsidePort) *routev3.RouteConfiguration {
+func (h *namedHosts) routes(name string, p *outsidePort) *routev3.RouteConfiguration {
 	m := httpProxy("", "", nil)
 	routeToCluster(m, "")
 	config := m.GetRouteConfig()
@@ -217,7 +225,7 @@ func (o *own) namedRoutes(name string, p *outsidePort) *routev3.RouteConfigurati
 		if host == mesh.AnyHost {
 			continue
 		}
-		to, _ := o.pathOf(d, p.number)
+		to, _ := h.pathOf(d, p.number)
 		if hosts[to] == nil {
 			hosts[to] = &routev3.VirtualHost{
 				Name: host, Routes: routesTo(to.cluster, false).RouteConfig.VirtualHosts[0].Routes,
@@ -233,66 +241,4 @@ func (o *own) namedRoutes(name string, p *outsidePort) *routev3.RouteConfigurati
 // setState returns the configuration with which a virtual host makes hostFilter set some filter state.
 func setState(values ...*statev3.FilterStateValue) map[string]*anypb.Any {
 	return map[string]*anypb.Any{hostFilter: pack(&httpstatev3.Config{OnRequestHeaders: values})}
-}
-
-// routesFromAgent makes a connection manager get its routes from routeRequests.
-func routesFromAgent(name string) *hcmv3.HttpConnectionManager_Rds {
-	return &hcmv3.HttpConnectionManager_Rds{Rds: &hcmv3.Rds{RouteConfigName: name, ConfigSource: fromAgent}}
-}
-
-// routeRequests is the RDS service. Each set of routes has a stream of its own.
-type routeRequests struct {
-	rdsv3.UnimplementedRouteDiscoveryServiceServer
-	server *Server
-}
-
-// StreamRoutes sends the routes of one port or of Kuma's egress, for as long as the proxy's ADS stream lasts.
-func (x routeRequests) StreamRoutes(conn rdsv3.RouteDiscoveryService_StreamRoutesServer) error {
-	r, st, err := firstRequest(x.server, conn)
-	if err != nil {
-		return err
-	}
-	name := strings.Join(r.GetResourceNames(), ",")
-	port, err := parsePort(name)
-	if err != nil && name != egressPrefix {
-		return status.Error(codes.InvalidArgument, "request the routes of one port")
-	}
-	go func() {
-		for r, err := conn.Recv(); err == nil; r, err = conn.Recv() {
-			if nack := r.GetErrorDetail(); nack != nil {
-				x.server.nacks.WithLabelValues("listener").Inc()
-				st.logger.Error("proxy rejected routes", "port", name, "error", text.Clip(nack.Message, maxNACKBytes))
-			}
-		}
-	}()
-	var builtFor *resources
-	for {
-		var routes *anypb.Any
-		st.mu.Lock()
-		updated := st.updated.Next()
-		// The routes have the same inputs as the proxy's own resources, so they are rebuilt whenever those were.
-		if st.own.ports != nil && st.ownSent != builtFor {
-			builtFor = st.ownSent
-			if name == egressPrefix {
-				routes = pack(st.own.egressRoutes())
-			} else {
-				routes = pack(st.own.namedRoutes(name, st.own.ports[port]))
-			}
-		}
-		st.mu.Unlock()
-		if version := digest(routes); routes != nil && version != r.VersionInfo {
-			r.VersionInfo = version
-			// A failure ends the context.
-			_ = conn.Send(&discoveryv3.DiscoveryResponse{
-				TypeUrl: routes.TypeUrl, VersionInfo: version, Nonce: version, Resources: []*anypb.Any{routes},
-			})
-		}
-		select {
-		case <-updated:
-		case <-conn.Context().Done():
-			return nil
-		case <-st.ctx.Done():
-			return errADSClosed
-		}
-	}
 }

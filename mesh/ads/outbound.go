@@ -112,16 +112,16 @@ func detected(p *mesh.Port) bool {
 	return p.Protocol == mesh.Unknown && (p.TLS.Mode == mesh.Auto || p.TLS.Mode == mesh.MeshMutual)
 }
 
-// outboundListener returns a listener that leads to a cluster. It does not depend on endpoints or identities, so their
-// changes drain no connection.
-func outboundListener(address netip.AddrPort, cluster string, p *mesh.Port, log logLevel) *listenerv3.Listener {
+// outboundListener returns a listener that leads to an upstream. It does not depend on endpoints or identities, so
+// their changes drain no connection.
+func outboundListener(address netip.AddrPort, to upstream, p *mesh.Port, log logLevel) *listenerv3.Listener {
 	l := &listenerv3.Listener{
 		Name: "outbound|" + address.String(), Address: addressOf(address), StatPrefix: "outbound",
 		TrafficDirection: corev3.TrafficDirection_OUTBOUND,
 	}
 	logs := log.outbound()
 	http := func(filters ...*hcmv3.HttpFilter) *listenerv3.FilterChain {
-		m := httpProxy("outbound", cluster, logs, filters...)
+		m := to.http(logs, filters...)
 		if p.RewriteHost {
 			rewriteHost(m)
 		}
@@ -137,11 +137,11 @@ func outboundListener(address netip.AddrPort, cluster string, p *mesh.Port, log 
 		}
 		chain := http(announceHTTP())
 		chain.FilterChainMatch = &listenerv3.FilterChainMatch{ApplicationProtocols: plainHTTP}
-		other := tcpChain(cluster, logs)
+		other := &listenerv3.FilterChain{Filters: to.tcp(logs)}
 		other.Filters = slices.Insert(other.Filters, 0, announceLate())
 		l.FilterChains = append(l.FilterChains, chain, other)
 	default:
-		l.FilterChains = append(l.FilterChains, tcpChain(cluster, logs))
+		l.FilterChains = append(l.FilterChains, &listenerv3.FilterChain{Filters: to.tcp(logs)})
 	}
 	return l
 }

@@ -37,48 +37,64 @@ type outsidePort struct {
 	explains bool
 }
 
-// sortOutside derives passthrough and ports from the related destinations.
-func (o *own) sortOutside() {
-	o.passthrough = o.settings.Passthrough
-	if sidecar := mesh.DecidingSidecar(maps.Values(o.related), o.client); sidecar != nil && o.proxy.captured() {
+// outsidePorts is how one proxy treats the addresses that are not in the mesh.
+type outsidePorts struct {
+	passthrough bool                    // connections to unknown addresses are let through
+	ports       map[uint16]*outsidePort // by number; nil until the first call of derive
+	// listening has outsidePort.waits for each port on which the proxy has a listener for names.
+	listening map[uint16]bool
+}
+
+// unknownCluster returns the cluster for addresses that are not in the mesh.
+func (o *outsidePorts) unknownCluster() string {
+	if o.passthrough {
+		return passthroughCluster
+	}
+	return blockedCluster
+}
+
+// derive computes passthrough and ports from the related destinations.
+func (o *outsidePorts) derive(in *proxyInputs) {
+	o.passthrough = in.settings.Passthrough
+	if sidecar := mesh.DecidingSidecar(maps.Values(in.related), in.client); sidecar != nil && in.proxy.captured() {
 		o.passthrough = sidecar.Kind == mesh.AllowAny
 	}
 	byPort := map[uint16][]*mesh.Destination{}
-	for _, d := range slices.SortedFunc(maps.Values(o.related), mostSpecific) {
-		if !o.proxy.captured() || !d.Preloaded() || !d.ExistsFor(o.client) {
+	for _, d := range slices.SortedFunc(maps.Values(in.related), mostSpecific) {
+		if !in.proxy.captured() || !d.Preloaded() || !d.ExistsFor(in.client) {
 			continue
 		}
 		for _, p := range d.Ports {
-			byPort[p.Number] = append(byPort[p.Number], d.For(o.client))
+			byPort[p.Number] = append(byPort[p.Number], d.For(in.client))
 		}
 	}
 	for _, port := range explainedPorts {
-		if o.explains(port) && byPort[port] == nil {
+		if o.explains(in.proxy, port) && byPort[port] == nil {
 			byPort[port] = []*mesh.Destination{}
 		}
 	}
 	// The proxy itself listens on these ports.
-	for _, port := range []uint16{OutboundPort, InboundPort, o.proxy.Ready.Port(), o.egressPort()} {
+	for _, port := range []uint16{OutboundPort, InboundPort, in.proxy.Ready.Port(), in.egressPort()} {
 		delete(byPort, port)
 	}
 	o.ports = map[uint16]*outsidePort{}
 	for number, all := range byPort {
 		if !o.passthrough || slices.ContainsFunc(all, altersTraffic) {
-			o.ports[number] = o.outsidePort(number, all)
+			o.ports[number] = o.newPort(in.proxy, number, all)
 		}
 	}
-	o.keepListeners()
+	o.keepListeners(in.proxy)
 }
 
 // explains reports whether the proxy reads the hosts of the calls that it refuses on a port.
-func (o *own) explains(port uint16) bool {
-	return !o.passthrough && o.proxy.captured() && slices.Contains(explainedPorts, port)
+func (o *outsidePorts) explains(proxy *Proxy, port uint16) bool {
+	return !o.passthrough && proxy.captured() && slices.Contains(explainedPorts, port)
 }
 
 // keepListeners keeps the listeners that have lost their last name. Removing one would drain the connections that it
 // has passed through, or led to a subnet or a TCP host.
-func (o *own) keepListeners() {
-	if !o.proxy.captured() || len(o.listening) > len(o.ports)+maxEmptyListeners {
+func (o *outsidePorts) keepListeners(proxy *Proxy) {
+	if !proxy.captured() || len(o.listening) > len(o.ports)+maxEmptyListeners {
 		clear(o.listening)
 	}
 	for number, waits := range o.listening {
@@ -97,13 +113,14 @@ func (o *own) keepListeners() {
 }
 
 // restoreListeners records the listeners for names that the proxy already had when it connected.
-func (s *stream) restoreListeners(versions map[string]string) {
+func (o *outsidePorts) restoreListeners(versions map[string]string) (found bool) {
 	for name := range versions {
 		if port, err := parsePort(strings.TrimPrefix(name, byNamePrefix)); err == nil {
-			s.own.listening[port] = true // only those for Kuma's TCP services and for AnyHost may not wait
-			s.ownStale = true
+			o.listening[port] = true // only those for Kuma's TCP services and for AnyHost may not wait
+			found = true
 		}
 	}
+	return found
 }
 
 // outsideOf returns d.Outside, or an empty value instead of nil.
@@ -124,8 +141,8 @@ func startsTLS(d *mesh.Destination) bool {
 	return d.Outside != nil && d.Ports[0].TLS.Mode != mesh.Disable
 }
 
-// outsidePort sorts the destinations of one port by how they are recognized. all has the most specific first.
-func (o *own) outsidePort(number uint16, all []*mesh.Destination) *outsidePort {
+// newPort sorts the destinations of one port by how they are recognized. all has the most specific first.
+func (o *outsidePorts) newPort(proxy *Proxy, number uint16, all []*mesh.Destination) *outsidePort {
 	p := &outsidePort{number: number, others: o.unknownCluster(), waits: slices.Contains(webPorts, number)}
 	taken := map[string]bool{"": true} // Envoy rejects a name that is listed twice
 	for _, d := range all {
@@ -146,7 +163,7 @@ func (o *own) outsidePort(number uint16, all []*mesh.Destination) *outsidePort {
 			p.names = append(p.names, d)
 		}
 	}
-	p.explains = o.explains(number)
+	p.explains = o.explains(proxy, number)
 	p.listens = len(p.names) > 0 || p.explains
 	if slices.ContainsFunc(p.resolved, startsTLS) {
 		p.subnets = nil // they would carry that host's plaintext
@@ -161,7 +178,7 @@ func (o *own) outsidePort(number uint16, all []*mesh.Destination) *outsidePort {
 func dialedDirectly(p *mesh.Port) bool { return len(p.Endpoints) > 0 && !p.Endpoints[0].MTLS }
 
 // namedPorts returns the ports that have a listener for names, in order.
-func (o *own) namedPorts() (all []*outsidePort) {
+func (o *outsidePorts) namedPorts() (all []*outsidePort) {
 	for _, number := range slices.Sorted(maps.Keys(o.ports)) {
 		if p := o.ports[number]; p.listens {
 			all = append(all, p)

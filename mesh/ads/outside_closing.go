@@ -2,7 +2,6 @@ package ads
 
 import (
 	"context"
-	"net/netip"
 	"strings"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
@@ -24,8 +23,8 @@ const (
 
 // addOutsideReports lets the listeners that lead outside the mesh close connections. It must be called after all other
 // logs were added, so that reportWhileOpen can keep periodic entries out of them.
-func (o *own) addOutsideReports(r *resources) {
-	if !o.settings.Egress {
+func addOutsideReports(in *proxyInputs, r *resources) {
+	if !in.settings.Egress {
 		return
 	}
 	config := reportConfig("")
@@ -36,7 +35,7 @@ func (o *own) addOutsideReports(r *resources) {
 	config.CustomTags = metadataTags(ofEndpoint, socketMatch, backendTag)
 	log := reportLog(&grpclogv3.TcpGrpcAccessLogConfig{CommonConfig: config})
 	r.editListeners(func(l *listenerv3.Listener) {
-		if !o.leadsOutside(l) {
+		if !leadsOutside(in, l) {
 			return
 		}
 		for _, chain := range l.FilterChains {
@@ -46,27 +45,17 @@ func (o *own) addOutsideReports(r *resources) {
 }
 
 // leadsOutside reports whether a listener's connections may leave the mesh.
-func (o *own) leadsOutside(l *listenerv3.Listener) bool {
+func leadsOutside(in *proxyInputs, l *listenerv3.Listener) bool {
 	kind, _, _ := strings.Cut(l.Name, "|") // a name starts with its kind, as in "by-name|443"
 	switch kind + "|" {
 	case byNamePrefix, outsidePrefix, egressPrefix:
 		return true
 	}
-	explicit, _ := o.explicitAt(addrPortOf(l.Address))
+	explicit, _ := in.explicitAt(addrPortOf(l.Address))
 	return isOutside(explicit)
 }
 
 func isOutside(d *mesh.Destination) bool { return d != nil && (d.External != nil || d.Outside != nil) }
-
-// explicitAt returns the destination and port of the explicit listener at an address, or nil.
-func (o *own) explicitAt(a netip.AddrPort) (*mesh.Destination, uint16) {
-	for _, out := range o.proxy.Outbound {
-		if overlap(out.Listen, a) {
-			return o.related[out.Destination], out.Port
-		}
-	}
-	return nil, 0
-}
 
 // reviewOutside closes a reported connection if the current configuration certainly forbids it.
 func (s *Server) reviewOutside(ctx context.Context, id proxyID, e *datav3.AccessLogCommon) error {

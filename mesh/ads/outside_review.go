@@ -47,41 +47,49 @@ func connectionOf(e *datav3.AccessLogCommon) *connection {
 func (s *stream) mayAllow(c *connection) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	o := &s.own
-	configured := o.ports != nil && s.waitsFor == ""
+	in := &s.inputs
+	outside := &s.config.outside
+	review := connectionReview{client: in.client, outside: outside}
+	configured := outside.ports != nil && s.waitsFor == ""
 	connected := c.upstream.Port() != 0 // a resolvedCluster tries that port while it waits for DNS
 	if !configured || !c.dialed.IsValid() || !connected {
 		return true
 	}
-	m := s.server.catalog.find(o.client.Namespace, c.dialed)
+	m := s.server.catalog.find(in.client.Namespace, c.dialed)
 	// Only the catalog's version is needed, so the predicate selects no entry.
 	latest, _ := s.server.catalog.entries.SinceWhere(s.version, func(string) bool { return false })
 	switch backend, atEgress := strings.CutPrefix(c.cluster, egressPrefix); {
-	case latest.Version != s.version: // o is older than m, so the two may contradict each other
+	case latest.Version != s.version: // the inputs are older than m, so the two may contradict each other
 		return true
 	case atEgress:
-		return o.egressAllows(backend, c.peers)
-	case !o.proxy.captured():
-		d, port := o.explicitAt(c.dialed)
-		return d != nil && o.permits(d, port, c)
+		return egressAllows(in, backend, c.peers)
+	case !in.proxy.captured():
+		d, port := in.explicitAt(c.dialed)
+		return d != nil && review.permits(d, port, c)
 	case m.pending:
 		// The proxy does not request an address that it dialed before the mesh used that range.
 		if d := s.demand; d != nil && d.pending+len(d.unbuilt) < maxUnbuiltTargets && d.touch(c.dialed, false) {
 			notify.Wake(s.wake)
 		}
 		return true
-	case o.passthrough && c.cluster == passthroughCluster:
+	case outside.passthrough && c.cluster == passthroughCluster:
 		return true
 	case m.known():
-		return m.entry == nil || !isOutside(m.entry.destination) || o.permits(m.entry.destination, m.port, c)
+		return m.entry == nil || !isOutside(m.entry.destination) || review.permits(m.entry.destination, m.port, c)
 	}
-	return o.mayOpen(m, c)
+	return review.mayOpen(m, c)
+}
+
+// connectionReview judges a client's connections by the destinations outside the mesh that its proxy has.
+type connectionReview struct {
+	client  mesh.Client
+	outside *outsidePorts
 }
 
 // mayOpen reports whether a destination may still open an address that is not in the catalog. It tries them in the
-// order of namedListener and outsideClusters: names, subnets, TCP hosts.
-func (o *own) mayOpen(m match, c *connection) bool {
-	p := cmp.Or(o.ports[m.port], new(outsidePort))
+// order of namedHosts.listener and outsideClusters: names, subnets, TCP hosts.
+func (r *connectionReview) mayOpen(m match, c *connection) bool {
+	p := cmp.Or(r.outside.ports[m.port], new(outsidePort))
 	// otherProtocol holds for a TLS connection to a destination whose port is declared as HTTP.
 	otherProtocol := func(d *mesh.Destination) bool { return c.tls && portOf(d, p.number).Protocol != mesh.TCP }
 	byName := collect.Find(p.names, func(d *mesh.Destination) bool {
@@ -90,10 +98,10 @@ func (o *own) mayOpen(m match, c *connection) bool {
 		return !skipped && (malformed || mesh.MatchesHost(d.DialedName(), c.name))
 	})
 	if byName != nil && otherProtocol(byName) {
-		return o.passthrough
+		return r.outside.passthrough
 	}
 	if d := cmp.Or(byName, p.subnetOf(m)); d != nil {
-		return o.permits(d, p.number, c)
+		return r.permits(d, p.number, c)
 	}
 	// A resolvedCluster reports a destination's name, which has the host as a segment and changes if the entry moves.
 	viaResolved := strings.Contains(c.backend, "/")
@@ -109,35 +117,35 @@ func (o *own) mayOpen(m match, c *connection) bool {
 	// address.
 	byAddress := strings.HasPrefix(c.cluster, innerPrefix) && c.dialed.Addr() == c.upstream.Addr()
 	hostUnknown := !viaResolved && (byAddress || c.cluster == passthroughCluster)
-	return o.passthrough || slices.ContainsFunc(candidates, func(d *mesh.Destination) bool {
-		stillOpen := sameHost(d) && d.Permits(o.client, p.number, "")
-		return stillOpen || (hostUnknown && o.mayReach(d, p.number, c.upstream))
+	return r.outside.passthrough || slices.ContainsFunc(candidates, func(d *mesh.Destination) bool {
+		stillOpen := sameHost(d) && d.Permits(r.client, p.number, "")
+		return stillOpen || (hostUnknown && r.mayReach(d, p.number, c.upstream))
 	})
 }
 
 // permits reports whether the client may use a destination for a connection. If the reported Kuma backend no longer
 // exists, it may only have been renamed, so the upstream address decides.
-func (o *own) permits(d *mesh.Destination, port uint16, c *connection) bool {
+func (r *connectionReview) permits(d *mesh.Destination, port uint16, c *connection) bool {
 	used := func(b mesh.Backend) bool { return b.Name == c.backend }
 	if x := d.External; x != nil && !x.ByAddress && !slices.ContainsFunc(x.Backends, used) {
-		return o.mayReach(d, port, c.upstream)
+		return r.mayReach(d, port, c.upstream)
 	}
-	return d.Permits(o.client, port, c.backend)
+	return d.Permits(r.client, port, c.backend)
 }
 
 // mayReach reports whether an endpoint that the client may use can have an address. An endpoint with a host name may
 // have any address, because only the proxy resolves names.
-func (o *own) mayReach(d *mesh.Destination, port uint16, a netip.AddrPort) bool {
-	return slices.ContainsFunc(portOf(d.For(o.client), port).Endpoints, func(e mesh.Endpoint) bool {
+func (r *connectionReview) mayReach(d *mesh.Destination, port uint16, a netip.AddrPort) bool {
+	return slices.ContainsFunc(portOf(d.For(r.client), port).Endpoints, func(e mesh.Endpoint) bool {
 		ip, _ := netip.ParseAddr(e.Address)
 		possible := e.Port == a.Port() && (!ip.IsValid() || ip == a.Addr())
-		return possible && d.Permits(o.client, port, e.Backend)
+		return possible && d.Permits(r.client, port, e.Backend)
 	})
 }
 
 // egressAllows reports whether a peer of Kuma's egress may use a backend.
-func (o *own) egressAllows(backend string, peers []*peerName) bool {
-	for d, b := range o.egressBackends {
+func egressAllows(in *proxyInputs, backend string, peers []*peerName) bool {
+	for d, b := range in.egressBackends {
 		allowed := func(name *peerName) bool { return !b.DecideAtEgress(name.GetUri()).Deny }
 		if b.Name == backend && (d.External.Report || slices.ContainsFunc(peers, allowed)) {
 			return true

@@ -44,7 +44,7 @@ func TestAnOutsideAddressYieldsToEveryService(t *testing.T) {
 
 func TestAReviewNeedsTheCurrentConfiguration(t *testing.T) {
 	s := newStream(t.Context(), New(Config{}), new(Workload))
-	s.own.proxy = new(Proxy)
+	s.inputs.proxy = new(Proxy)
 	at := netip.MustParseAddrPort("192.0.2.1:80")
 	expect := func(when string, want bool) {
 		t.Helper()
@@ -55,7 +55,7 @@ func TestAReviewNeedsTheCurrentConfiguration(t *testing.T) {
 	follow := func() {
 		u, _ := s.server.catalog.entries.Since(0)
 		s.version = u.Version
-		s.own.sortOutside()
+		s.config.outside.derive(&s.inputs)
 	}
 	expect("without a configuration", true)
 	s.server.catalog.apply(notify.Update[*mesh.Resource]{Full: true})
@@ -77,7 +77,7 @@ func TestAPermissionCoversOnlyItsBackendsAddress(t *testing.T) {
 		{Name: "host", Address: "b.test", Port: 1}, {Name: "port", Address: "a.test", Port: 2},
 	}}}
 	for backend, want := range map[string]bool{"allowed": true, "twin": true, "host": false, "port": false} {
-		if got := new(own).permits(d, 80, &connection{backend: backend}); got != want {
+		if got := new(connectionReview).permits(d, 80, &connection{backend: backend}); got != want {
 			t.Errorf("the connection to %s stays open: %t", backend, got)
 		}
 	}

@@ -33,17 +33,9 @@ const (
 	precheckBuffer = 256 << 10
 )
 
-// precheckState is what a proxy's inbound listeners have asked of the precheck.
-type precheckState struct {
-	// used stays set after the last policy has gone, because removing chains would drain their connections.
-	used   bool
-	chains []*listenerv3.FilterChain // one for each cluster of the application
-}
-
 // restricts reports whether a policy may deny a TCP connection to a port. Port 0 stands for the ports that no policy
 // names.
-func (o *own) restricts(port uint16) bool {
-	set := o.policies.Set()
+func restricts(set *policy.Set, port uint16) bool {
 	denies := func(a *policy.Authorization) bool {
 		return a.Broken != "" || (!a.DryRun && a.Action != policy.Audit)
 	}
@@ -51,35 +43,41 @@ func (o *own) restricts(port uint16) bool {
 	return slices.ContainsFunc(set.Authorizations, denies) || !slices.ContainsFunc(set.Port(port).Grants, admitsAll)
 }
 
-// preparePrecheck decides whether the proxy uses the precheck. It must be called before the inbound listeners are
-// built.
-func (o *own) preparePrecheck() {
-	restricted := o.restricts(0) ||
-		slices.ContainsFunc(o.policies.Set().Ports, func(p policy.PortPolicy) bool { return o.restricts(p.Port) })
-	o.precheck = precheckState{used: o.precheck.used || restricted}
+// restrictsAnyPort reports whether a policy may deny any TCP connection.
+func restrictsAnyPort(set *policy.Set) bool {
+	return restricts(set, 0) ||
+		slices.ContainsFunc(set.Ports, func(p policy.PortPolicy) bool { return restricts(set, p.Port) })
 }
 
 // precheckSuffix returns the suffix of the TCP chains that a port uses.
-func (o *own) precheckSuffix(port uint16) string {
-	if o.restricts(port) {
+func precheckSuffix(set *policy.Set, port uint16) string {
+	if restricts(set, port) {
 		return prechecked
 	}
 	return ""
 }
 
-// precheckedTCP returns the filters of an inbound TCP chain that reaches the application's cluster through the
+// precheckBuilder collects what the inbound listeners of one build ask of the precheck, and then builds it.
+type precheckBuilder struct {
+	proxy   *Proxy
+	filters *inboundFilters
+	used    bool                      // the listeners have chains that use the precheck
+	chains  []*listenerv3.FilterChain // one for each cluster of the application
+}
+
+// tcp returns the filters of an inbound TCP chain that reaches the application's cluster through the
 // precheck. application is the format string of the application's address, for the access log.
-func (o *own) precheckedTCP(chain, cluster, scope, application string) []*listenerv3.Filter {
-	filters := o.inboundTCP(chain, precheckName, scope, map[string]string{"upstream_host": application})
+func (b *precheckBuilder) tcp(chain, cluster, scope, application string) []*listenerv3.Filter {
+	filters := b.filters.tcp(chain, precheckName, scope, map[string]string{"upstream_host": application})
 	editChain(&listenerv3.FilterChain{Filters: filters}, func(p *tcpproxyv3.TcpProxy) {
 		p.UpstreamConnectMode = tcpproxyv3.UpstreamConnectMode_ON_DOWNSTREAM_TLS_HANDSHAKE
 		p.MaxEarlyDataBytes = wrapperspb.UInt32(precheckBuffer)
 	}, nil)
-	o.addToPrecheck(cluster, scope)
+	b.addChain(cluster, scope)
 	// The precheck's filters deny nothing more here. They keep this listener from accepting connections before the
 	// precheck has its policies.
 	filters = slices.Insert(filters, len(filters)-1, precheckFilters(scope)...)
-	return slices.Insert(filters, 1, o.describeClient(chain == mtlsTCPChain, cluster))
+	return slices.Insert(filters, 1, b.describeClient(chain == mtlsTCPChain, cluster))
 }
 
 // precheckFilters returns the precheck's DENY and ALLOW filters, which the agent serves over ECDS.
@@ -91,7 +89,7 @@ func precheckFilters(scope string) []*listenerv3.Filter {
 }
 
 // describeClient returns a filter that tells the precheck who has connected to which address.
-func (o *own) describeClient(mutualTLS bool, cluster string) *listenerv3.Filter {
+func (b *precheckBuilder) describeClient(mutualTLS bool, cluster string) *listenerv3.Filter {
 	const original = "envoy.filters.listener.original_dst."
 	// A pool passes on the state of its first connection, so each connection needs a pool of its own.
 	pool := filterState("chancery.connection", "%CONNECTION_ID%")
@@ -101,7 +99,7 @@ func (o *own) describeClient(mutualTLS bool, cluster string) *listenerv3.Filter 
 		filterState(original+"remote_ip", "%DOWNSTREAM_REMOTE_ADDRESS%"),
 	}}
 	source := filterState(envoy.AddressKey, "%DOWNSTREAM_DIRECT_REMOTE_ADDRESS_WITHOUT_PORT%")
-	if o.proxy.Waypoint { // ztunnel names the caller
+	if b.proxy.Waypoint { // ztunnel names the caller
 		source = filterState(envoy.AddressKey, stateText(envoy.WaypointSourceKey))
 		c.OnNewConnection = append(c.OnNewConnection, textState(envoy.WaypointPeerKey, stateText(envoy.WaypointPeerKey)))
 	}
@@ -119,14 +117,14 @@ func (o *own) describeClient(mutualTLS bool, cluster string) *listenerv3.Filter 
 	return networkFilter("client", c)
 }
 
-// addToPrecheck gives the precheck a chain that leads to a cluster.
-func (o *own) addToPrecheck(cluster, scope string) {
-	if slices.ContainsFunc(o.precheck.chains, func(c *listenerv3.FilterChain) bool { return c.Name == cluster }) {
+// addChain gives the precheck a chain that leads to a cluster.
+func (b *precheckBuilder) addChain(cluster, scope string) {
+	if slices.ContainsFunc(b.chains, func(c *listenerv3.FilterChain) bool { return c.Name == cluster }) {
 		return
 	}
 	var logs []*accesslogv3.AccessLog
-	if !o.proxy.NoAccessLog {
-		logs = append(logs, accessLog(flagged("UF", "UH", "NC"), o.logFields(precheckName), map[string]string{
+	if !b.proxy.NoAccessLog {
+		logs = append(logs, accessLog(flagged("UF", "UH", "NC"), b.filters.logs.fields(precheckName), map[string]string{
 			"event": "connect_failed", "client": "%DOWNSTREAM_REMOTE_ADDRESS%", "server": "%UPSTREAM_HOST%",
 			"flags": "%RESPONSE_FLAGS%", "failure": "%UPSTREAM_TRANSPORT_FAILURE_REASON%",
 		}))
@@ -136,25 +134,24 @@ func (o *own) addToPrecheck(cluster, scope string) {
 	// Otherwise nothing is read before it has connected.
 	p.MaxEarlyDataBytes = wrapperspb.UInt32(precheckBuffer)
 	hold, _ := envoy.WasmFilter("chancery.precheck", precheck.Module()) // as in httpGuard
-	o.precheck.chains = append(o.precheck.chains, &listenerv3.FilterChain{
+	b.chains = append(b.chains, &listenerv3.FilterChain{
 		Name: cluster, Filters: append(precheckFilters(scope), hold, networkFilter("tcp", p)),
 	})
 }
 
-// addPrecheck adds the precheck, once the inbound listeners are built.
-func (o *own) addPrecheck(r *resources) {
-	if len(o.precheck.chains) == 0 {
+// addTo adds the precheck, once the inbound listeners are built.
+func (b *precheckBuilder) addTo(r *resources) {
+	if len(b.chains) == 0 {
 		return
 	}
 	targets := map[string]*onMatch{}
-	for _, chain := range o.precheck.chains {
+	for _, chain := range b.chains {
 		targets[chain.Name] = useChain(chain.Name)
 	}
 	l := makeInternal(&listenerv3.Listener{
-		FilterChains: o.precheck.chains, PerConnectionBufferLimitBytes: wrapperspb.UInt32(precheckBuffer),
+		FilterChains: b.chains, PerConnectionBufferLimitBytes: wrapperspb.UInt32(precheckBuffer),
 		FilterChainMatcher: byValue(input("target", &inputsv3.FilterStateInput{Key: targetKey}), targets, nil),
 	}, precheckName)
-	o.precheck.chains = nil
 	c := hopCluster(precheckName, precheckName)
 	c.PerConnectionBufferLimitBytes = l.PerConnectionBufferLimitBytes
 	c.TransportSocket = transportSocket("line", &headerv3.ProxyProtocolUpstreamTransport{

@@ -2,8 +2,6 @@ package ads
 
 import (
 	"net/netip"
-
-	"github.com/chancery-project/chancery/internal/notify"
 )
 
 const (
@@ -15,22 +13,19 @@ const (
 
 // preload treats the addresses of the Kubernetes API as dialed, so that the proxy has them while its agent or the
 // servers are down. That includes the endpoints, which some clusters' clients dial. Each is decided like any other
-// address, so rules and mesh.passthrough apply.
-func (s *stream) preload() {
-	d := s.demand
+// address, so rules and mesh.passthrough apply. It reports whether a target must be built.
+func (d *demand) preload(cluster string) (added bool) {
 	d.preloaded = d.preloaded[:0]
-	e, ok := s.server.catalog.entries.Get(apiServer)
+	e, ok := d.catalog.entries.Get(apiServer)
 	if !ok {
-		return
+		return false
 	}
 	use := func(a netip.AddrPort) {
 		if len(d.preloaded) == maxPreloaded {
 			return
 		}
 		d.preloaded = append(d.preloaded, a)
-		if d.touch(a, false) {
-			notify.Wake(s.wake)
-		}
+		added = d.touch(a, false) || added
 	}
 	for _, a := range e.addresses {
 		use(a.address)
@@ -38,9 +33,10 @@ func (s *stream) preload() {
 	for _, p := range e.destination.Ports {
 		for _, endpoint := range p.Endpoints {
 			ip, err := netip.ParseAddr(endpoint.Address)
-			if err == nil && (endpoint.Cluster == "" || endpoint.Cluster == s.own.client.Cluster) {
+			if err == nil && (endpoint.Cluster == "" || endpoint.Cluster == cluster) {
 				use(netip.AddrPortFrom(ip, endpoint.Port))
 			}
 		}
 	}
+	return added
 }

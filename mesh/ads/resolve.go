@@ -50,14 +50,14 @@ func forwarded(p *mesh.Port) bool { return len(p.Endpoints) == 1 && needsDNS(p.E
 
 // dnsCache returns the DNS cache for exact hosts or, with guarded, for wildcard hosts. The latter drops local addresses
 // and those in the clusters' networks, which no wildcard may open.
-func (o *own) dnsCache(guarded bool) *cachev3.DnsCacheConfig {
+func (h *namedHosts) dnsCache(guarded bool) *cachev3.DnsCacheConfig {
 	c := &cachev3.DnsCacheConfig{
-		DnsLookupFamily: o.trust.family, HostTtl: durationpb.New(keepResolved), MaxHosts: wrapperspb.UInt32(maxResolved),
+		DnsLookupFamily: h.trust.family, HostTtl: durationpb.New(keepResolved), MaxHosts: wrapperspb.UInt32(maxResolved),
 		DnsRefreshRate: durationpb.New(5 * time.Second), // after a failure
 	}
 	if guarded {
 		c.ResolvedAddressFilter = new(matcherv3.AddressMatcher)
-		for _, r := range cidrRanges(slices.Concat(localRanges, o.settings.Networks)) {
+		for _, r := range cidrRanges(slices.Concat(localRanges, h.networks)) {
 			c.ResolvedAddressFilter.Ranges = append(c.ResolvedAddressFilter.Ranges,
 				&xdscorev3.CidrRange{AddressPrefix: r.AddressPrefix, PrefixLen: r.PrefixLen})
 		}
@@ -67,12 +67,12 @@ func (o *own) dnsCache(guarded bool) *cachev3.DnsCacheConfig {
 }
 
 // forwardCluster returns the cluster of a forwarded path. It connects to the host in the filter state.
-func (o *own) forwardCluster(to hostPath, socket *corev3.TransportSocket) *clusterv3.Cluster {
+func (h *namedHosts) forwardCluster(to hostPath, socket *corev3.TransportSocket) *clusterv3.Cluster {
 	c := remoteCluster(to.cluster, clusterv3.Cluster_ORIGINAL_DST)
 	c.TransportSocket = socket
 	c.AltStatName = strings.TrimPrefix(to.cluster, forwardPrefix)
 	setClusterType(c, "envoy.clusters.dynamic_forward_proxy", &forwardv3.ClusterConfig{
-		ClusterImplementationSpecifier: &forwardv3.ClusterConfig_DnsCacheConfig{DnsCacheConfig: o.dnsCache(to.guarded)},
+		ClusterImplementationSpecifier: &forwardv3.ClusterConfig_DnsCacheConfig{DnsCacheConfig: h.dnsCache(to.guarded)},
 		AllowInsecureClusterOptions:    true, // the socket checks the names, which need not be those in a request
 	})
 	return c

@@ -26,13 +26,13 @@ var checkFilter = policyFilter{closer.CheckFilter, "http.lua.v3.Lua"}
 
 // addPeerReports adds the reports and the check to each chain that can have a peer with mutual TLS. It must be called
 // after the logs of ended requests were added, so that reportWhileOpen can keep periodic entries out of them.
-func (o *own) addPeerReports(r *resources) {
+func addPeerReports(proxy *Proxy, r *resources) {
 	r.editListeners(func(l *listenerv3.Listener) {
 		for _, chain := range l.FilterChains {
 			switch {
 			case requiresCertificate(chain):
-				reportPeers(chain, "%DOWNSTREAM_PEER_CERT%", o.proxy.Federated)
-				checkClients(chain, o.proxy.Federated)
+				reportPeers(chain, "%DOWNSTREAM_PEER_CERT%", proxy.Federated)
+				checkClients(chain, proxy.Federated)
 			case l.TrafficDirection != corev3.TrafficDirection_OUTBOUND: // no peer has a certificate here
 			case !slices.Contains([]string{blockedCluster, passthroughCluster, byNameChain}, chain.Name):
 				reportPeers(chain, "%UPSTREAM_PEER_CERT%", true, satisfies(toMeshPeer)) // secure naming binds it

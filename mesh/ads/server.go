@@ -220,14 +220,15 @@ func (s *Server) DeltaAggregatedResources(conn deltaConn) error {
 		}
 		return refusedError(err)
 	}
-	st.own.proxy = proxy
-	st.own.mldsa = xds.AcceptsMLDSA(first.GetNode())
+	st.inputs.proxy = proxy
+	st.inputs.mldsa = xds.AcceptsMLDSA(first.GetNode())
 	defer s.attach(st)()
 	if len(proxy.Certificates) > 0 {
 		defer s.complaints.add(w, &complaint{problem: unchecked, ofProxy: true})()
 	}
-	if proxy.Waypoint && s.cfg.GuardWaypoint != nil && !st.guard() { // before the waypoint gets its listener
-		go st.retryGuard()
+	// The first attempt comes before the waypoint gets its listener.
+	if proxy.Waypoint && s.cfg.GuardWaypoint != nil && !st.guard.try(st.ctx, s.installGuard) {
+		go st.guard.retry(st.ctx, s.installGuard)
 	}
 	defer st.releaseTopics()
 	return st.serve(conn, first, started)

@@ -64,8 +64,8 @@ func (s *Server) String() string {
 func (s *stream) status() Status {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	st := Status{Workload: s.name(), WaitsFor: s.waitsFor, Synced: s.own.ready && s.waitsFor == ""}
-	st.Unsupported = cmp.Or(s.own.unsupported, s.unguarded)
+	st := Status{Workload: s.name(), WaitsFor: s.waitsFor, Synced: s.config.accepted && s.waitsFor == ""}
+	st.Unsupported = cmp.Or(s.config.unsupported, s.guard.missing())
 	if time.Now().Before(s.closesAt) {
 		st.ClosesAt = s.closesAt
 	}

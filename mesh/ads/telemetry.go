@@ -64,8 +64,8 @@ func (p *Proxy) metricsRoutes() []*routev3.Route {
 }
 
 // addCounters adds the counters to every listener that carries the application's traffic.
-func (o *own) addCounters(r *resources) {
-	if !o.proxy.Metrics {
+func addCounters(proxy *Proxy, r *resources) {
+	if !proxy.Metrics {
 		return
 	}
 	r.editListeners(func(l *listenerv3.Listener) {

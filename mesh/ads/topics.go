@@ -51,16 +51,8 @@ func (c *catalog) setMark(key string, present bool) {
 	}
 }
 
-// ownTopics are the subscriptions that a proxy's own resources need, as opposed to its dial targets.
-type ownTopics struct {
-	held []mesh.Topic // the topics that the stream is subscribed to
-	// The inputs from which the topics were derived.
-	namespace, account string
-	policies           *policy.Effective
-}
-
-// topics returns the topics of the destinations on which the proxy's own resources may depend (see own.relates), and of
-// those that the proxy gets without requesting them.
+// topics returns the topics of the destinations on which the proxy's own resources may depend (see
+// proxyInputs.relates), and of those that the proxy gets without requesting them.
 func (p *Proxy) topics(client mesh.Client, policies *policy.Effective) []mesh.Topic {
 	all := []mesh.Topic{mesh.EgressTopic(client.Namespace, client.ServiceAccount)}
 	if p.captured() {
@@ -81,68 +73,55 @@ func (p *Proxy) topics(client mesh.Client, policies *policy.Effective) []mesh.To
 	return all
 }
 
-// subscribeTopics subscribes to the topics of the proxy's own resources and of its new dial targets.
-func (s *stream) subscribeTopics(is state) {
-	t := &s.topics
-	topics := s.server.cfg.Topics
-	if t.policies != is.policies || t.namespace != is.client.Namespace || t.account != is.client.ServiceAccount {
-		next := ownTopics{s.own.proxy.topics(is.client, is.policies), is.client.Namespace, is.client.ServiceAccount,
-			is.policies}
-		// Subscribing before releasing keeps the topics of both lists without a gap.
-		for _, topic := range next.held {
-			topics.Subscribe(topic)
-		}
-		for _, topic := range t.held {
-			topics.Release(topic, t.namespace)
-		}
-		*t = next
-	}
-	if s.demand == nil {
+// topicSubscriptions are the subscriptions of one stream. The stream's mutex guards them.
+type topicSubscriptions struct {
+	source Topics
+	held   []mesh.Topic // for the proxy's own resources, as opposed to its dial targets
+	// The inputs from which held was derived.
+	namespace, account string
+	policies           *policy.Effective
+}
+
+// follow subscribes to the topics of the proxy's own resources, if their inputs have changed.
+func (t *topicSubscriptions) follow(proxy *Proxy, client mesh.Client, policies *policy.Effective) {
+	if t.policies == policies && t.namespace == client.Namespace && t.account == client.ServiceAccount {
 		return
 	}
-	for _, target := range s.demand.unbuilt {
-		if !target.subscribed {
-			target.subscribed = true
-			topics.Subscribe(mesh.AddressTopic(target.address.Addr()))
-		}
+	next := proxy.topics(client, policies)
+	// Subscribing before releasing keeps the topics of both lists without a gap.
+	for _, topic := range next {
+		t.source.Subscribe(topic)
+	}
+	t.releaseHeld()
+	t.held = next
+	t.namespace = client.Namespace
+	t.account = client.ServiceAccount
+	t.policies = policies
+}
+
+func (t *topicSubscriptions) releaseHeld() {
+	for _, topic := range t.held {
+		t.source.Release(topic, t.namespace)
+	}
+}
+
+// subscribe starts the subscription of a dial target that has none.
+func (t *topicSubscriptions) subscribe(target *dialTarget) {
+	if !target.subscribed {
+		target.subscribed = true
+		t.source.Subscribe(mesh.AddressTopic(target.address.Addr()))
 	}
 }
 
 // release ends the subscription of a dial target.
-func (s *stream) release(target *dialTarget) {
+func (t *topicSubscriptions) release(target *dialTarget) {
 	if target.subscribed {
 		target.subscribed = false
-		s.server.cfg.Topics.Release(mesh.AddressTopic(target.address.Addr()), s.topics.namespace)
+		t.source.Release(mesh.AddressTopic(target.address.Addr()), t.namespace)
 	}
 }
 
-// releaseTopics ends all subscriptions, after the last update.
-func (s *stream) releaseTopics() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for _, topic := range s.topics.held {
-		s.server.cfg.Topics.Release(topic, s.topics.namespace)
-	}
-	for _, target := range s.targets() {
-		s.release(target)
-	}
-}
-
-// covered reports whether the catalog has enough data to update the proxy. It needs the topics of the proxy's own
-// resources. It also needs each address for which the proxy had a cluster when it connected, because the first response
-// removes every cluster that it does not confirm. The caller holds the catalog's lock.
-func (s *stream) covered() bool {
-	c := s.server.catalog.coverage
-	if slices.ContainsFunc(s.topics.held, func(t mesh.Topic) bool { return !c.has(t) }) {
-		return false
-	}
-	if d := s.demand; d != nil {
-		decided := func(ip netip.Addr) bool { return c.decides(s.topics.namespace, ip) }
-		d.restored = slices.DeleteFunc(d.restored, decided)
-		if len(d.restored) > 0 {
-			return false
-		}
-		d.restored = nil
-	}
-	return true
+// answeredIn reports whether the catalog has the topics of the proxy's own resources.
+func (t *topicSubscriptions) answeredIn(c coverage) bool {
+	return !slices.ContainsFunc(t.held, func(topic mesh.Topic) bool { return !c.has(topic) })
 }

@@ -28,7 +28,7 @@ func TestAddressesThatWaitForAServerAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, update := onDemandStream(t)
 		held := countedTopics{}
-		s.server.cfg.Topics = held
+		s.topics.source = held
 		update(true)
 		marks := map[string]*mesh.Resource{
 			mesh.PartialKey: {}, mesh.RangeOf(podIP, "").Key(): {}, mesh.AddressTopic(podIP).Key(): {},
@@ -75,7 +75,7 @@ func TestAProxysTopicsSelectEachRelatedDestination(t *testing.T) {
 	ips := []netip.Addr{podIP}
 	served := []mesh.Port{{Endpoints: []mesh.Endpoint{{Address: podIP.String()}}}}
 	for _, p := range []*Proxy{{IPs: ips, HasInternalListeners: true}, {IPs: ips, Outbound: []Outbound{{Destination: "bank/db"}}}} {
-		o := own{proxy: p, client: client, policies: policies}
+		o := proxyInputs{proxy: p, client: client, policies: policies}
 		topics := p.topics(client, policies)
 		for _, d := range []*mesh.Destination{
 			{Name: "bank/db"}, {Name: "shop/own", Ports: served}, {Name: "bank/foreign", Ports: served},

@@ -35,12 +35,17 @@ func (c claim) compare(o claim) int {
 
 // claims indexes all claims of a view, by address and by object.
 type claims struct {
+	scope    *clusterScope
+	warnings *warnings
+
 	on map[netip.Addr][]claim   // sorted by claim.compare, so the first is the owner's
 	by map[registry.Key][]claim // a Service's key has no cluster
+	// ofEntries are the single addresses that entries ask for. True means that other clusters' objects must not have it.
+	ofEntries map[netip.Addr]bool
 }
 
 // set replaces the claims of an object, and adds the old and new addresses to changed.
-func (c claims) set(key registry.Key, next []claim, changed map[netip.Addr]bool) {
+func (c *claims) set(key registry.Key, next []claim, changed map[netip.Addr]bool) {
 	if slices.Equal(c.by[key], next) {
 		return
 	}
@@ -64,47 +69,47 @@ func (c claims) set(key registry.Key, next []claim, changed map[netip.Addr]bool)
 }
 
 // owns reports whether an object may have an address.
-func (c claims) owns(key registry.Key, a netip.Addr) bool {
+func (c *claims) owns(key registry.Key, a netip.Addr) bool {
 	return len(c.on[a]) == 0 || c.on[a][0].Key == key
 }
 
-// updateClaims records the addresses of the changed Services and pods, and adds the objects that claim the same
+// update records the addresses of the changed Services and pods, and adds the objects that claim the same
 // addresses to services and pods, to be rebuilt. It returns the addresses whose claims have changed.
-func (b *builder) updateClaims(services map[registry.Name]bool, pods map[registry.Key]bool) map[netip.Addr]bool {
+func (c *claims) update(services map[registry.Name]bool, pods map[registry.Key]bool) map[netip.Addr]bool {
 	changed := map[netip.Addr]bool{}
 	add := func(to []claim, o *registry.Object, addresses []netip.Addr, ready bool) []claim {
 		for _, a := range addresses {
-			if b.reachable(o.Cluster) {
-				to = append(to, claim{o.Key, a, b.local(o.Cluster), ready, o.Created})
+			if c.scope.reachable(o.Cluster) {
+				to = append(to, claim{o.Key, a, c.scope.local(o.Cluster), ready, o.Created})
 			}
 		}
 		return to
 	}
 	for name := range services {
 		var next []claim
-		instances, _ := b.instances(name)
+		instances, _ := c.scope.instances(name)
 		for _, in := range instances {
 			next = add(next, in.Object, in.Addresses, true)
 		}
-		b.claims.set(registry.Key{Kind: registry.Services, Name: name}, next, changed)
+		c.set(registry.Key{Kind: registry.Services, Name: name}, next, changed)
 	}
 	for key := range pods {
 		var next []claim
-		if o := b.Registry.Get(key); o != nil {
+		if o := c.scope.config.Registry.Get(key); o != nil {
 			if pod := o.Value.(*registry.Pod); !pod.HostNetwork {
 				next = add(nil, o, pod.Addresses, pod.Ready)
 			}
 		}
-		b.claims.set(key, next, changed)
+		c.set(key, next, changed)
 	}
 	for a := range changed {
-		b.claims.mark(a, services, pods)
+		c.mark(a, services, pods)
 	}
 	return changed
 }
 
 // mark adds the objects that claim an address to services or pods, to be rebuilt.
-func (c claims) mark(a netip.Addr, services map[registry.Name]bool, pods map[registry.Key]bool) {
+func (c *claims) mark(a netip.Addr, services map[registry.Name]bool, pods map[registry.Key]bool) {
 	for _, one := range c.on[a] {
 		if one.Kind == registry.Services {
 			services[one.Name] = true
@@ -116,15 +121,26 @@ func (c claims) mark(a netip.Addr, services map[registry.Name]bool, pods map[reg
 
 // keeps reports whether an object may have an address, and warns if another object of its own cluster owns it. An
 // object of another cluster also loses the address to an entry that applies to all clients; see entryKeeps.
-func (b *builder) keeps(o *registry.Object, a netip.Addr) bool {
-	if !b.local(o.Cluster) && b.entries.addresses[a] {
+func (c *claims) keeps(o *registry.Object, a netip.Addr) bool {
+	if !c.scope.local(o.Cluster) && c.ofEntries[a] {
 		return false
 	}
-	if b.claims.owns(o.Key, a) {
+	if c.owns(o.Key, a) {
 		return true
 	}
-	if owner := b.claims.on[a][0]; owner.Cluster == o.Cluster {
-		b.warn(o, "its address %s belongs to %s %s", a, owner.Kind.Kind, owner.Name)
+	if owner := c.on[a][0]; owner.Cluster == o.Cluster {
+		c.warnings.add(o, "its address %s belongs to %s %s", a, owner.Kind.Kind, owner.Name)
 	}
 	return false
+}
+
+// entryKeeps reports whether an entry may have an address. An entry that applies to all clients takes the address from
+// another cluster's Service or pod, which would otherwise lead connections past the entry's waypoint.
+func (c *claims) entryKeeps(o *registry.Object, a netip.Addr) bool {
+	public := o.Namespace == c.scope.config.rootNamespace() && !o.Value.(*registry.Entry).Private
+	c.ofEntries[a] = c.ofEntries[a] || public
+	if on := c.on[a]; public && len(on) > 0 && !on[0].local {
+		return true
+	}
+	return c.keeps(o, a)
 }

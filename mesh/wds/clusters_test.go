@@ -36,10 +36,10 @@ func TestInvariant13NoClusterBypassesAnothersWaypoint(t *testing.T) {
 		b := pkitest.Must(m.builderOf("c1"))
 		m.expect("bank", "10.96.0.2", "c2/shop/a")
 		synctest.Wait()
-		for key := range b.shares["shop"] {
+		for key := range b.quotas.shares["shop"] {
 			_, rank := classify(key)
 			name := key[len(prefixes[AddressType]):]
-			if want := name == "c2//Pod/shop/a" || name == "shop/a.shop.svc.cluster.local"; b.remote(key, rank) != want {
+			if want := name == "c2//Pod/shop/a" || name == "shop/a.shop.svc.cluster.local"; b.quotas.remote(key, rank) != want {
 				m.Errorf("%s is withheld first: %t", name, !want)
 			}
 		}

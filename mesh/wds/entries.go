@@ -21,21 +21,23 @@ const privateMark = "n."
 // is the dummy address of RFC 7600.
 var noAddress = netip.MustParsePrefix("192.0.0.8/32")
 
-// entries is what a view has derived from ServiceEntries and WorkloadEntries. An entry is published only if it has a
+// entryBuilder builds the resources of ServiceEntries and WorkloadEntries. An entry is published only if it has a
 // restriction, which means that it has a waypoint or requires HBONE, and only as a service without endpoints: its
 // connections go to its waypoint, or fail.
-type entries struct {
-	keys []string // of their resources
-	// addresses are the single addresses that entries ask for. True means that other clusters' objects must not have
-	// it.
-	addresses map[netip.Addr]bool
-	depends   map[registry.Name]bool // the waypoints' Services whose endpoints the entries depend on
+type entryBuilder struct {
+	scope     *clusterScope
+	waypoints *waypointRouter
+	claims    *claims
+	warnings  *warnings
+
+	keys    []string               // of their resources
+	depends map[registry.Name]bool // the waypoints' Services whose endpoints the entries depend on
 }
 
 // affected reports whether the entries must be rebuilt. addresses are those whose claims have changed.
-func (e *entries) affected(c registry.Changes, addresses map[netip.Addr]bool) bool {
+func (b *entryBuilder) affected(c registry.Changes, addresses map[netip.Addr]bool) bool {
 	return c.Has(registry.ServiceEntries, registry.WorkloadEntries, registry.Namespaces) ||
-		intersect(addresses, e.addresses) || intersect(c.Services, e.depends)
+		intersect(addresses, b.claims.ofEntries) || intersect(c.Services, b.depends)
 }
 
 // intersect reports whether two maps have a key in common, whatever its values.
@@ -48,21 +50,21 @@ func intersect[K comparable](x, y map[K]bool) bool {
 	return false
 }
 
-// updateEntries rebuilds all entries, and adds the Services and pods that win or lose an address to them.
-func (b *builder) updateEntries(services map[registry.Name]bool, pods map[registry.Key]bool) {
-	before := b.entries.addresses
+// update rebuilds all entries, and adds the Services and pods that win or lose an address to them.
+func (b *entryBuilder) update(batch batch, services map[registry.Name]bool, pods map[registry.Key]bool) {
+	before := b.claims.ofEntries
 	defer b.warnings.finish(registry.Key{Kind: registry.ServiceEntries})
-	b.entries.addresses = map[netip.Addr]bool{}
-	b.entries.depends = map[registry.Name]bool{}
-	all := slices.Concat(b.Registry.List(registry.ServiceEntries), b.Registry.List(registry.WorkloadEntries))
+	b.claims.ofEntries = map[netip.Addr]bool{}
+	b.depends = map[registry.Name]bool{}
+	all := slices.Concat(b.scope.config.Registry.List(registry.ServiceEntries), b.scope.config.Registry.List(registry.WorkloadEntries))
 	slices.SortStableFunc(all, func(x, y *registry.Object) int { return x.Created.Compare(y.Created) })
 	taken := map[registry.Name]bool{}
 	var resources []*Resource
 	for _, o := range all {
-		if !b.local(o.Cluster) {
+		if !b.scope.local(o.Cluster) {
 			continue
 		}
-		for _, s := range b.buildEntry(o, taken) {
+		for _, s := range b.build(o, taken) {
 			r := serviceResource(s)
 			if s.Visibility == istioworkload.Service_NAMESPACE {
 				r.Version = privateMark + r.Version
@@ -70,10 +72,10 @@ func (b *builder) updateEntries(services map[registry.Name]bool, pods map[regist
 			resources = append(resources, r)
 		}
 	}
-	b.entries.keys = b.batch.replace(b.entries.keys, resources)
-	for _, addresses := range []map[netip.Addr]bool{before, b.entries.addresses} {
+	b.keys = batch.replace(b.keys, resources)
+	for _, addresses := range []map[netip.Addr]bool{before, b.claims.ofEntries} {
 		for a := range addresses {
-			if before[a] != b.entries.addresses[a] {
+			if before[a] != b.claims.ofEntries[a] {
 				b.claims.mark(a, services, pods)
 			}
 		}
@@ -81,46 +83,46 @@ func (b *builder) updateEntries(services map[registry.Name]bool, pods map[regist
 }
 
 // restrict returns the fields that all services of an entry have, or nil if it has no restriction.
-func (b *builder) restrict(o *registry.Object, e *registry.Entry) *istioworkload.Service {
+func (b *entryBuilder) restrict(o *registry.Object, e *registry.Entry) *istioworkload.Service {
 	s := &istioworkload.Service{Name: o.Name.Name, Namespace: o.Namespace}
 	limit := sameCluster
-	if b.SingleCluster {
+	if b.scope.config.SingleCluster {
 		limit = anywhere
 	}
 	labeled := *o
 	labeled.Labels = e.Labels
 	if o.Kind == registry.ServiceEntries {
 		var built service
-		b.setWaypoints(&built, s, []registry.Instance{{Object: &labeled}}, limit)
+		b.waypoints.setWaypoints(&built, s, []registry.Instance{{Object: &labeled}}, limit)
 		for _, name := range built.depends {
-			b.entries.depends[name] = true
+			b.depends[name] = true
 		}
-	} else if u, ok := b.waypointFor(&labeled, forWorkloads); ok {
-		s.Waypoint = b.required(u, limit)
+	} else if u, ok := b.waypoints.waypointFor(&labeled, forWorkloads); ok {
+		s.Waypoint = b.waypoints.required(u, limit)
 	}
 	switch {
 	case s.Waypoint == nil && !e.Tunnel:
 		return nil
 	case s.Waypoint == nil:
-		b.warn(o, "connections fail: it requires HBONE, which ztunnel uses only for pods and waypoints")
+		b.warnings.add(o, "connections fail: it requires HBONE, which ztunnel uses only for pods and waypoints")
 	case e.Unreadable:
-		b.warn(o, "connections fail: it is invalid: %v", o.Warnings)
+		b.warnings.add(o, "connections fail: it is invalid: %v", o.Warnings)
 		s.Waypoint = nil
 		s.WeightedWaypoints = nil
 	}
-	if o.Namespace != b.rootNamespace() || e.Private {
+	if o.Namespace != b.scope.config.rootNamespace() || e.Private {
 		s.Visibility = istioworkload.Service_NAMESPACE
 		if !e.Private {
-			b.warn(o, "it applies only to clients in its namespace, with ztunnel 1.31 or later; "+
-				"move it to %s, or set exportTo: [\".\"]", b.rootNamespace())
+			b.warnings.add(o, "it applies only to clients in its namespace, with ztunnel 1.31 or later; "+
+				"move it to %s, or set exportTo: [\".\"]", b.scope.config.rootNamespace())
 		}
 	}
 	return s
 }
 
-// buildEntry returns a service for each host of an entry. It skips the hosts in taken, which older entries have, and
+// build returns a service for each host of an entry. It skips the hosts in taken, which older entries have, and
 // adds its own. Addresses that end up without a host get a service with a made-up name under .invalid.
-func (b *builder) buildEntry(o *registry.Object, taken map[registry.Name]bool) (services []*istioworkload.Service) {
+func (b *entryBuilder) build(o *registry.Object, taken map[registry.Name]bool) (services []*istioworkload.Service) {
 	e := o.Value.(*registry.Entry)
 	common := b.restrict(o, e)
 	if common == nil {
@@ -150,7 +152,7 @@ func (b *builder) buildEntry(o *registry.Object, taken map[registry.Name]bool) (
 		if own := slices.Concat(addresses, e.Allocated[host]); len(own) > 0 {
 			add(host, own, false)
 		} else {
-			b.warn(o, "connections to %s fail, if ztunnel resolves it: it has no address in spec or status", host)
+			b.warnings.add(o, "connections to %s fail, if ztunnel resolves it: it has no address in spec or status", host)
 			add(host, []netip.Prefix{noAddress}, true)
 		}
 		addresses = addresses[:min(len(addresses), 1)]
@@ -169,35 +171,24 @@ func (b *builder) buildEntry(o *registry.Object, taken map[registry.Name]bool) (
 }
 
 // publishable reports whether a host is valid, and cannot be the name of a Service, a twin or an unusable waypoint.
-func (b *builder) publishable(host string) bool {
+func (b *entryBuilder) publishable(host string) bool {
 	return len(validation.IsDNS1123Subdomain(strings.TrimPrefix(strings.ToLower(host), "*."))) == 0 &&
-		!strings.Contains(host+".", ".svc.") && !strings.HasSuffix("."+host, "."+b.ClusterDomain) &&
+		!strings.Contains(host+".", ".svc.") && !strings.HasSuffix("."+host, "."+b.scope.config.ClusterDomain) &&
 		!strings.HasSuffix(host, ".invalid")
 }
 
 // freeAddresses leaves out the addresses of Services and pods. A range may cover some: ztunnel prefers an exact match.
-func (b *builder) freeAddresses(o *registry.Object, prefixes []netip.Prefix) (all []*istioworkload.NetworkAddress) {
+func (b *entryBuilder) freeAddresses(o *registry.Object, prefixes []netip.Prefix) (all []*istioworkload.NetworkAddress) {
 	for _, p := range prefixes {
-		a := &istioworkload.NetworkAddress{Network: b.network(b.cluster), Address: p.Addr().AsSlice()}
+		a := &istioworkload.NetworkAddress{Network: b.scope.network(b.scope.cluster), Address: p.Addr().AsSlice()}
 		if !p.IsSingleIP() {
 			a.Length = new(uint32(p.Bits()))
-		} else if !b.entryKeeps(o, p.Addr()) {
+		} else if !b.claims.entryKeeps(o, p.Addr()) {
 			continue
 		}
 		all = append(all, a)
 	}
 	return all
-}
-
-// entryKeeps reports whether an entry may have an address. An entry that applies to all clients takes the address from
-// another cluster's Service or pod, which would otherwise lead connections past the entry's waypoint.
-func (b *builder) entryKeeps(o *registry.Object, a netip.Addr) bool {
-	public := o.Namespace == b.rootNamespace() && !o.Value.(*registry.Entry).Private
-	b.entries.addresses[a] = b.entries.addresses[a] || public
-	if on := b.claims.on[a]; public && len(on) > 0 && !on[0].local {
-		return true
-	}
-	return b.keeps(o, a)
 }
 
 func (c *Config) rootNamespace() string { return cmp.Or(c.RootNamespace, "istio-system") }

@@ -20,11 +20,11 @@ func copyNames(service registry.Name) [2]registry.Name {
 // withBackends filters all, the instances of the Service of waypoint u. It keeps those in the clusters where service
 // uses that waypoint and has a usable endpoint. If service is down everywhere, it keeps all, so that clients get the
 // waypoint's error.
-func (b *builder) withBackends(u use, all, service []registry.Instance) []registry.Instance {
+func (r *waypointRouter) withBackends(u waypointChoice, all, service []registry.Instance) []registry.Instance {
 	clusters := map[string]bool{}
 	up := false
 	for _, in := range service {
-		uses := slices.Contains(WaypointsOf(in.Object, b.namespace(in.Object)), u.name.Name)
+		uses := slices.Contains(WaypointsOf(in.Object, r.scope.namespace(in.Object)), u.name.Name)
 		ready := slices.ContainsFunc(in.Endpoints, func(e registry.Endpoint) bool { return usable(in, e) })
 		up = up || ready
 		if uses && ready && in.Namespace == u.name.Namespace {
@@ -34,13 +34,13 @@ func (b *builder) withBackends(u use, all, service []registry.Instance) []regist
 	if !up || clusters[registry.Files] {
 		return all
 	}
-	idle := func(in registry.Instance) bool { return !clusters[b.home(in.Cluster)] }
+	idle := func(in registry.Instance) bool { return !clusters[r.scope.home(in.Cluster)] }
 	return slices.DeleteFunc(slices.Clone(all), idle)
 }
 
 // buildCopy builds a copy of a waypoint's Service from some of its instances. The copy has the given name and no
 // address.
-func (b *builder) buildCopy(name registry.Name, of []registry.Instance) (*service, []*Resource) {
+func (b *serviceBuilder) buildCopy(name registry.Name, of []registry.Instance) (*service, []*Resource) {
 	if len(of) == 0 {
 		return nil, nil
 	}

@@ -4,7 +4,6 @@ import (
 	"slices"
 	"strings"
 	"sync/atomic"
-	"time"
 
 	"github.com/chancery-project/chancery/internal/notify"
 )
@@ -32,12 +31,6 @@ func (m *missingClusters) get() (names []string, published bool) {
 		return *p, true
 	}
 	return nil, false
-}
-
-// waitsForClusters reports whether the view must not be published yet because of unsynced remote clusters.
-func (b *builder) waitsForClusters(unsynced []string) bool {
-	timedOut := !b.WaitUntil.IsZero() && !time.Now().Before(b.WaitUntil)
-	return len(unsynced) > 0 && !b.SingleCluster && !timedOut
 }
 
 // retainWorkloads edits the first response to a reconnecting client, so that it does not remove the workloads of

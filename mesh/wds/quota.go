@@ -73,26 +73,36 @@ func costOf(r *Resource) quota.Cost {
 	}
 }
 
-// applyQuotas changes the batch so that each namespace stays within its quota.
-func (b *builder) applyQuotas() {
+// namespaceQuotas withholds the resources that exceed a namespace's limit.
+type namespaceQuotas struct {
+	scope     *clusterScope
+	warnings  *warnings
+	isService func(registry.Name) bool // reports whether a Service has resources
+
+	shares map[string]map[string]*Resource // all resources of each namespace, published or not
+	quota  quota.Quota[string]             // what the shares cost, by namespace
+}
+
+// apply changes the batch so that each namespace stays within its quota.
+func (q *namespaceQuotas) apply(batch batch) {
 	changes := map[string]quota.Cost{}
-	for key, r := range b.batch {
+	for key, r := range batch {
 		namespace, _ := classify(key)
-		if namespace == "" || namespace == b.rootNamespace() {
+		if namespace == "" || namespace == q.scope.config.rootNamespace() {
 			continue
 		}
-		changes[namespace] = changes[namespace].Plus(costOf(r)).Minus(costOf(b.shares[namespace][key]))
+		changes[namespace] = changes[namespace].Plus(costOf(r)).Minus(costOf(q.shares[namespace][key]))
 		if r == nil {
-			collect.DeleteFrom(b.shares, namespace, key)
+			collect.DeleteFrom(q.shares, namespace, key)
 		} else {
-			b.shares[namespace] = collect.Put(b.shares[namespace], key, r)
+			q.shares[namespace] = collect.Put(q.shares[namespace], key, r)
 		}
 	}
 	for namespace, change := range changes {
-		fitBefore := b.quota.Used(namespace).Within(namespaceLimit)
+		fitBefore := q.quota.Used(namespace).Within(namespaceLimit)
 		// A namespace that was over its quota is decided again too, so that withheld resources come back.
-		if fits := b.quota.Add(namespace, change); !fitBefore || !fits {
-			b.withhold(namespace, b.shares[namespace])
+		if fits := q.quota.Add(namespace, change); !fitBefore || !fits {
+			q.withhold(batch, namespace, q.shares[namespace])
 		}
 	}
 }
@@ -102,8 +112,8 @@ func (s *Server) declareLimits() {
 	fullest := func() (most quota.Cost) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		for _, b := range s.views {
-			most = most.Max(b.quota.Fullest())
+		for _, b := range s.builders {
+			most = most.Max(b.quotas.quota.Fullest())
 		}
 		return most
 	}
@@ -115,28 +125,28 @@ func (s *Server) declareLimits() {
 
 // remote reports whether a resource comes only from other clusters: a pod or endpoint of another cluster, or a Service
 // that the view's own cluster does not have.
-func (b *builder) remote(key string, rank int) bool {
+func (q *namespaceQuotas) remote(key string, rank int) bool {
 	name := strings.TrimPrefix(key, prefixes[AddressType])
 	if rank == rankPod || rank == rankEndpoint {
 		cluster, _, _ := strings.Cut(name, "//")
-		return !b.local(cluster)
+		return !q.scope.local(cluster)
 	}
 	namespace, host, _ := strings.Cut(name, "/")
 	short, _, _ := strings.Cut(host, ".")
 	service := registry.Name{Namespace: namespace, Name: short}
-	return rank == rankService && b.built[service] != nil && strings.HasPrefix(host, b.twinHost(service, anywhere)) &&
-		!b.hasLocal(service)
+	return rank == rankService && q.isService(service) && strings.HasPrefix(host, q.scope.twinHost(service, anywhere)) &&
+		!q.scope.hasLocal(service)
 }
 
 // withhold adds a namespace's resources to the batch: those that fit, and the rest as removals. It admits them by rank,
 // not by age: an old pod must not be sent without a newer policy that denies traffic to it.
-func (b *builder) withhold(namespace string, share map[string]*Resource) {
+func (q *namespaceQuotas) withhold(batch batch, namespace string, share map[string]*Resource) {
 	key := registry.Key{Kind: registry.Namespaces, Name: registry.Name{Name: namespace}}
-	defer b.warnings.finish(key)
+	defer q.warnings.finish(key)
 	ranks := make(map[string]int, len(share))
 	for key := range share {
 		_, rank := classify(key)
-		if b.remote(key, rank) {
+		if q.remote(key, rank) {
 			rank += rankRemote
 		}
 		ranks[key] = rank
@@ -147,10 +157,10 @@ func (b *builder) withhold(namespace string, share map[string]*Resource) {
 	byRank := func(x, y string) int { return cmp.Or(ranks[x]-ranks[y], strings.Compare(x, y)) }
 	for _, key := range slices.SortedFunc(maps.Keys(ranks), byRank) {
 		if sent.Add(namespace, costOf(share[key])) {
-			b.batch[key] = share[key]
+			batch[key] = share[key]
 			continue
 		}
-		b.batch.remove(key)
+		batch.remove(key)
 		if ranks[key] == rankStable {
 			stable++
 		} else {
@@ -158,10 +168,10 @@ func (b *builder) withhold(namespace string, share map[string]*Resource) {
 		}
 	}
 	if stable > 0 && withheld == 0 {
-		b.warn(&registry.Object{Key: key}, "it is at its limits, so a new policy may leave open connections open")
+		q.warnings.add(&registry.Object{Key: key}, "it is at its limits, so a new policy may leave open connections open")
 	}
 	if withheld > 0 {
-		b.warn(&registry.Object{Key: key}, "%d of its %s cannot be sent, so its pods may refuse connections: "+
+		q.warnings.add(&registry.Object{Key: key}, "%d of its %s cannot be sent, so its pods may refuse connections: "+
 			"the limits are %d MiB of names and %d MiB in all",
 			withheld, text.Count(len(ranks)-stable, "resource"), maxListed>>20, maxEncoded>>20)
 	}

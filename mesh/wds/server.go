@@ -55,14 +55,14 @@ type Server struct {
 	streams prometheus.Gauge
 	nacks   *prometheus.CounterVec
 
-	mu    sync.Mutex // guards views
-	views map[string]*builder
+	mu       sync.Mutex // guards builders
+	builders map[string]*builder
 }
 
 // New returns a Server, which must be closed.
 func New(c Config) *Server {
 	s := &Server{
-		config: c, views: map[string]*builder{},
+		config: c, builders: map[string]*builder{},
 		streams: prometheus.NewGauge(prometheus.GaugeOpts{Name: "chancery_wds_streams", Help: "Connected ztunnels."}),
 		nacks: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "chancery_wds_nacks_total", Help: "Responses that a ztunnel rejected, by resource type.",
@@ -98,12 +98,12 @@ func (s *Server) builderOf(cluster string) (*builder, error) {
 		return nil, status.Error(codes.Unavailable, "the server is stopping")
 	case cluster == "" || (!slices.Contains(clusters, cluster) && !slices.Equal(clusters, []string{registry.Files})):
 		return nil, status.Errorf(codes.FailedPrecondition, "cluster %.80q is not in mesh.clusters", cluster)
-	case s.views[cluster] == nil:
+	case s.builders[cluster] == nil:
 		b := newBuilder(&s.config, cluster)
-		s.views[cluster] = b
+		s.builders[cluster] = b
 		s.running.Go(func() { b.run(s.ctx) })
 	}
-	return s.views[cluster], nil
+	return s.builders[cluster], nil
 }
 
 // Published decodes what a cluster's ztunnels are sent. It waits until the registry and the policies are synced.

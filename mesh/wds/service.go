@@ -14,7 +14,7 @@ import (
 
 // This file builds the resources of a Service. An instance is the Service as one cluster defines it. The twins of a
 // waypoint's Service are additional services that have only its endpoints in the client's cluster or network; see
-// builder.twin.
+// serviceBuilder.twin.
 
 const annotationDistribution = "networking.istio.io/traffic-distribution"
 
@@ -42,43 +42,6 @@ func (m membership) equal(o membership) bool {
 	return m.waypoint == o.waypoint && m.allowAll == o.allowAll && slices.Equal(m.ports, o.ports)
 }
 
-// join lists a Service and its twins in a workload.
-func (b *builder) join(w *istioworkload.Workload, name registry.Name, m membership) {
-	list := &istioworkload.PortList{}
-	for _, p := range m.ports {
-		list.Ports = append(list.Ports, &istioworkload.Port{ServicePort: uint32(p[0]), TargetPort: uint32(p[1])})
-	}
-	w.Services = collect.Put(w.Services, name.Namespace+"/"+b.twinHost(name, anywhere), list)
-	if m.waypoint {
-		if w.Network == b.network(b.cluster) {
-			w.Services[name.Namespace+"/"+b.twinHost(name, sameNetwork)] = list
-		}
-		if !b.SingleCluster && b.local(w.ClusterId) {
-			w.Services[name.Namespace+"/"+b.twinHost(name, sameCluster)] = list
-		}
-	}
-}
-
-// instances returns the instances of a Service that the view has, the local ones first, and whether it is GLOBAL.
-func (b *builder) instances(name registry.Name) (all []registry.Instance, global bool) {
-	var remote []registry.Instance
-	global = !b.SingleCluster
-	for _, in := range b.Registry.Service(name) {
-		switch isGlobal := b.Scopes.Global(b.namespace(in.Object), in.Object); {
-		case in.External: // an ExternalName Service is not published
-		case b.local(in.Cluster):
-			all = append(all, in)
-			global = global && isGlobal
-		case isGlobal:
-			remote = append(remote, in)
-		}
-	}
-	if global {
-		all = append(all, remote...)
-	}
-	return all, global
-}
-
 // usable reports whether ztunnel may select an endpoint of a Service. base is the instance whose settings apply. An
 // endpoint that names a pod which the registry has not seen is not usable.
 func usable(base registry.Instance, e registry.Endpoint) bool {
@@ -88,25 +51,97 @@ func usable(base registry.Instance, e registry.Endpoint) bool {
 	return e.Pod == "" && (base.PublishNotReady || e.Ready)
 }
 
-// buildService returns the resources of a Service: itself, its twins, and those of its endpoints that are not pods.
-func (b *builder) buildService(name registry.Name) (*service, []*Resource) {
-	instances, global := b.instances(name)
+// serviceBuilder builds the resources of Services, and remembers which pods belong to them.
+type serviceBuilder struct {
+	scope     *clusterScope
+	gateways  *gatewayIndex
+	waypoints *waypointRouter
+	claims    *claims
+	warnings  *warnings
+
+	// built has what was derived from each Service, and from each of copyNames.
+	built map[registry.Name]*service
+	// dependents are the Services whose resources depend on a waypoint's Service.
+	dependents  map[registry.Name]bool
+	memberships map[registry.Key]map[registry.Name]membership // by pod, then by Service
+}
+
+// update rebuilds a Service and its copies, and adds the pods whose membership has changed to dirty.
+func (b *serviceBuilder) update(batch batch, name registry.Name, dirty map[registry.Key]bool) {
+	defer b.warnings.finish(registry.Key{Kind: registry.Services, Name: name})
+	next, resources := b.build(name)
+	next = b.set(batch, name, next, resources, dirty)
+	for i, name := range copyNames(name) {
+		copied, resources := b.buildCopy(name, next.copies[i])
+		b.set(batch, name, copied, resources, dirty)
+		next.copies[i] = nil
+	}
+}
+
+// set replaces what was built from a Service with next and its resources, or removes it if next is nil. It adds
+// the pods whose membership has changed to dirty. It returns next, or an empty service for nil.
+func (b *serviceBuilder) set(
+	batch batch, name registry.Name, next *service, resources []*Resource, dirty map[registry.Key]bool,
+) *service {
+	before := b.built[name]
+	if before == nil {
+		before = &service{}
+	}
+	delete(b.dependents, name)
+	b.built[name] = next
+	if next == nil {
+		delete(b.built, name)
+		next = &service{}
+	} else if next.depends != nil {
+		b.dependents[name] = true
+	}
+	next.keys = batch.replace(before.keys, resources)
+	for pod := range before.members {
+		if _, stays := next.members[pod]; !stays {
+			collect.DeleteFrom(b.memberships, pod, name)
+			dirty[pod] = true
+		}
+	}
+	for pod, m := range next.members {
+		if old, existed := before.members[pod]; !existed || !old.equal(m) {
+			b.memberships[pod] = collect.Put(b.memberships[pod], name, m)
+			dirty[pod] = true
+		}
+	}
+	return next
+}
+
+// has reports whether a Service has resources.
+func (b *serviceBuilder) has(name registry.Name) bool { return b.built[name] != nil }
+
+// markDependents adds to changed the Services that depend on one in it, as their waypoint.
+func (b *serviceBuilder) markDependents(changed map[registry.Name]bool) {
+	for name := range b.dependents {
+		if slices.ContainsFunc(b.built[name].depends, func(n registry.Name) bool { return changed[n] }) {
+			changed[name] = true
+		}
+	}
+}
+
+// build returns the resources of a Service: itself, its twins, and those of its endpoints that are not pods.
+func (b *serviceBuilder) build(name registry.Name) (*service, []*Resource) {
+	instances, global := b.scope.instances(name)
 	if len(instances) == 0 {
 		return nil, nil
 	}
 	out, s, resources := b.describe(name, instances)
 	limit := anywhere
-	if !b.SingleCluster {
+	if !b.scope.config.SingleCluster {
 		s.Extensions = scopeExtension(global)
 		if !global {
 			limit = sameCluster
 		}
 	}
-	if !b.isWaypoint(name) {
-		b.setWaypoints(out, s, instances, limit)
+	if !b.gateways.isWaypoint(name) {
+		b.waypoints.setWaypoints(out, s, instances, limit)
 	} else {
 		resources = append(resources, serviceResource(b.twin(s, sameNetwork)))
-		if !b.SingleCluster {
+		if !b.scope.config.SingleCluster {
 			resources = append(resources, serviceResource(b.twin(s, sameCluster)))
 		}
 	}
@@ -114,13 +149,13 @@ func (b *builder) buildService(name registry.Name) (*service, []*Resource) {
 }
 
 // describe returns a Service without its scope and waypoints, and the resources of its endpoints that are not pods.
-func (b *builder) describe(
+func (b *serviceBuilder) describe(
 	name registry.Name, instances []registry.Instance,
 ) (out *service, s *istioworkload.Service, resources []*Resource) {
 	base := instances[0]
 	out = &service{members: map[registry.Key]membership{}}
 	s = &istioworkload.Service{
-		Name: name.Name, Namespace: name.Namespace, Hostname: b.twinHost(name, anywhere), Canonical: true,
+		Name: name.Name, Namespace: name.Namespace, Hostname: b.scope.twinHost(name, anywhere), Canonical: true,
 		LoadBalancing: b.loadBalancing(base), IpFamilies: families(instances),
 	}
 	for _, p := range base.Ports {
@@ -128,16 +163,16 @@ func (b *builder) describe(
 	}
 	for _, in := range instances {
 		for _, a := range in.Addresses {
-			if b.reachable(in.Cluster) && !b.keeps(in.Object, a) {
+			if b.scope.reachable(in.Cluster) && !b.claims.keeps(in.Object, a) {
 				continue
 			}
-			s.Addresses = append(s.Addresses, &istioworkload.NetworkAddress{Network: b.network(in.Cluster),
+			s.Addresses = append(s.Addresses, &istioworkload.NetworkAddress{Network: b.scope.network(in.Cluster),
 				Address: a.AsSlice()})
 		}
 		if len(in.Ports) > manyPorts && len(in.Ports)*len(in.Endpoints) > maxEndpointPorts {
-			b.warn(in.Object, "its endpoints are left out: with more than %d ports, the limit is %d for all endpoints",
+			b.warnings.add(in.Object, "its endpoints are left out: with more than %d ports, the limit is %d for all endpoints",
 				manyPorts, maxEndpointPorts)
-		} else if b.reachable(in.Cluster) {
+		} else if b.scope.reachable(in.Cluster) {
 			resources = append(resources, b.endpoints(out, base, in)...)
 		} else if w := b.behindGateway(s, base, in); w != nil {
 			resources = append(resources, workloadResource(w, ""))
@@ -164,8 +199,8 @@ func families(instances []registry.Instance) (all istioworkload.IPFamilies) {
 
 // membership returns how an endpoint of the instance in belongs to its Service. base is the Service's first instance,
 // whose settings apply in all clusters.
-func (b *builder) membership(base, in registry.Instance, e registry.Endpoint) membership {
-	m := membership{waypoint: b.isWaypoint(base.Name), allowAll: base.PublishNotReady}
+func (b *serviceBuilder) membership(base, in registry.Instance, e registry.Endpoint) membership {
+	m := membership{waypoint: b.gateways.isWaypoint(base.Name), allowAll: base.PublishNotReady}
 	for _, p := range in.Ports {
 		if target := e.Port(p); target != 0 {
 			m.ports = append(m.ports, [2]uint16{p.Number, target})
@@ -175,7 +210,7 @@ func (b *builder) membership(base, in registry.Instance, e registry.Endpoint) me
 }
 
 // endpoints records the pods of an instance as members, and returns workloads for its other endpoints.
-func (b *builder) endpoints(out *service, base, in registry.Instance) (resources []*Resource) {
+func (b *serviceBuilder) endpoints(out *service, base, in registry.Instance) (resources []*Resource) {
 	for _, e := range in.Endpoints {
 		m := b.membership(base, in, e)
 		if e.Owner != nil {
@@ -187,7 +222,7 @@ func (b *builder) endpoints(out *service, base, in registry.Instance) (resources
 			}
 			out.members[e.Owner.Key] = m
 		} else if e.Pod == "" {
-			w := b.workload(in.Cluster, "/Service/"+in.Name.String()+"/"+e.Address.String())
+			w := b.scope.workload(in.Cluster, "/Service/"+in.Name.String()+"/"+e.Address.String())
 			w.Name = in.Name.Name
 			w.Namespace = in.Namespace
 			w.Node = e.Topology().Node
@@ -200,7 +235,7 @@ func (b *builder) endpoints(out *service, base, in registry.Instance) (resources
 			if e.Listed != nil && UsesHBONE(e.Listed) {
 				standFor(w, e.Listed)
 			}
-			b.join(w, in.Name, m)
+			b.scope.join(w, in.Name, m)
 			resources = append(resources, workloadResource(w, m.salt(in.Name)))
 		}
 	}
@@ -228,8 +263,8 @@ func (m membership) salt(name registry.Name) string {
 
 // behindGateway returns one workload for the pods of an instance on another network, and adds their identities to the
 // Service. It returns nil if none can be reached.
-func (b *builder) behindGateway(s *istioworkload.Service, base, in registry.Instance) *istioworkload.Workload {
-	via := b.networks[b.network(in.Cluster)]
+func (b *serviceBuilder) behindGateway(s *istioworkload.Service, base, in registry.Instance) *istioworkload.Workload {
+	via := b.gateways.current.networks[b.scope.network(in.Cluster)]
 	pods := map[registry.Key]bool{}
 	if via == nil {
 		return nil
@@ -238,7 +273,7 @@ func (b *builder) behindGateway(s *istioworkload.Service, base, in registry.Inst
 		if e.Owner == nil || !UsesHBONE(e.Owner) {
 			continue
 		}
-		id := "spiffe://" + b.domain + "/ns/" + in.Namespace + "/sa/" + e.Owner.Value.(*registry.Pod).Account
+		id := "spiffe://" + b.scope.domain + "/ns/" + in.Namespace + "/sa/" + e.Owner.Value.(*registry.Pod).Account
 		if i, found := slices.BinarySearch(s.SubjectAltNames, id); !found {
 			s.SubjectAltNames = slices.Insert(s.SubjectAltNames, i, id)
 		}
@@ -249,7 +284,7 @@ func (b *builder) behindGateway(s *istioworkload.Service, base, in registry.Inst
 	if len(pods) == 0 {
 		return nil
 	}
-	w := b.workload(in.Cluster, "/Service/"+in.Name.String())
+	w := b.scope.workload(in.Cluster, "/Service/"+in.Name.String())
 	w.Name = in.Name.Name
 	w.Namespace = in.Namespace
 	w.TunnelProtocol = istioworkload.TunnelProtocol_HBONE
@@ -259,23 +294,23 @@ func (b *builder) behindGateway(s *istioworkload.Service, base, in registry.Inst
 	} else {
 		w.NetworkGateway = byHostname(via.Namespace, g.hostname, g.port)
 	}
-	m := membership{waypoint: b.isWaypoint(in.Name)}
+	m := membership{waypoint: b.gateways.isWaypoint(in.Name)}
 	for _, p := range in.Ports { // the other side resolves the target port
 		m.ports = append(m.ports, [2]uint16{p.Number, p.Number})
 	}
-	b.join(w, in.Name, m)
+	b.scope.join(w, in.Name, m)
 	return w
 }
 
 // loadBalancing translates a Service's traffic distribution, internalTrafficPolicy and publishNotReadyAddresses. It
 // returns nil if ztunnel's defaults apply.
-func (b *builder) loadBalancing(in registry.Instance) *istioworkload.LoadBalancing {
+func (b *serviceBuilder) loadBalancing(in registry.Instance) *istioworkload.LoadBalancing {
 	lb := &istioworkload.LoadBalancing{}
 	if in.PublishNotReady {
 		lb.HealthPolicy = istioworkload.LoadBalancing_ALLOW_ALL
 	}
 	distribution := cmp.Or(in.TrafficDistribution, in.Annotations[annotationDistribution])
-	if namespace := b.namespace(in.Object); namespace != nil {
+	if namespace := b.scope.namespace(in.Object); namespace != nil {
 		distribution = cmp.Or(distribution, namespace.Annotations[annotationDistribution])
 	}
 	zone := []istioworkload.LoadBalancing_Scope{sameNetwork, istioworkload.LoadBalancing_REGION,
@@ -294,4 +329,13 @@ func (b *builder) loadBalancing(in registry.Instance) *istioworkload.LoadBalanci
 		return nil
 	}
 	return lb
+}
+
+// twin returns a copy of a waypoint's Service that has no address. Only the endpoints within the limit join it. A
+// STRICT preference could not do that, because ztunnel would then require the same zone too, instead of preferring it.
+func (b *serviceBuilder) twin(s *istioworkload.Service, limit istioworkload.LoadBalancing_Scope) *istioworkload.Service {
+	return &istioworkload.Service{
+		Name: s.Name, Namespace: s.Namespace, Ports: s.Ports, LoadBalancing: s.LoadBalancing,
+		Hostname: b.scope.twinHost(registry.Name{Namespace: s.Namespace, Name: s.Name}, limit),
+	}
 }

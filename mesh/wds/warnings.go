@@ -38,10 +38,10 @@ func (w *warnings) finish(step registry.Key) {
 	w.pending = nil
 }
 
-// warn adds a warning about an object to the running step.
-func (b *builder) warn(o *registry.Object, format string, args ...any) {
+// add adds a warning about an object to the running step.
+func (w *warnings) add(o *registry.Object, format string, args ...any) {
 	text := fmt.Sprintf("ztunnel: %s %s: %.500s", o.Kind.Kind, o.Name, fmt.Sprintf(format, args...))
-	b.warnings.pending = append(b.warnings.pending, warning{cmp.Or(o.Namespace, o.Name.Name), text})
+	w.pending = append(w.pending, warning{cmp.Or(o.Namespace, o.Name.Name), text})
 }
 
 // Warnings describes what the views of all clusters leave out or make fail. It waits until the views of the synced
@@ -65,7 +65,7 @@ func (s *Server) Warnings(ctx context.Context) (texts []string, _ error) {
 	}
 	all := map[warning]bool{}
 	s.mu.Lock()
-	for _, b := range s.views {
+	for _, b := range s.builders {
 		b.warnings.mu.Lock()
 		for _, found := range b.warnings.found {
 			for _, w := range found {

@@ -16,13 +16,6 @@ import (
 // PodUID returns the name of a pod's resource. ztunnel recognizes pods by this form.
 func PodUID(cluster string, pod registry.Name) string { return cluster + "//Pod/" + pod.String() }
 
-// workload returns the fields that all workloads of a cluster have.
-func (b *builder) workload(cluster, path string) *istioworkload.Workload {
-	return &istioworkload.Workload{
-		Uid: cluster + "/" + path, ClusterId: b.home(cluster), Network: b.network(cluster), TrustDomain: b.domain,
-	}
-}
-
 // nativeTunnel reports whether a pod terminates HBONE itself.
 func nativeTunnel(pod *registry.Object) bool {
 	g := policy.GatewayOf(pod.Labels)
@@ -36,25 +29,48 @@ func UsesHBONE(pod *registry.Object) bool {
 	return pod.Annotations["ambient.istio.io/redirection"] == "enabled" || nativeTunnel(pod)
 }
 
-// buildPod returns a pod's resource, or nil if it must not be published.
-func (b *builder) buildPod(key registry.Key) *Resource {
+// podBuilder builds the resources of pods.
+type podBuilder struct {
+	scope     *clusterScope
+	gateways  *gatewayIndex
+	waypoints *waypointRouter
+	claims    *claims
+	policies  *policies
+	warnings  *warnings
+
+	built map[registry.Key]bool // the pods that have a resource
+}
+
+// update adds a pod's resource, or its removal, to a batch. memberships has the pod's Services.
+func (b *podBuilder) update(batch batch, key registry.Key, memberships map[registry.Name]membership) {
+	if r := b.build(key, memberships); r != nil {
+		batch.put(r)
+		b.built[key] = true
+	} else if b.built[key] {
+		batch.remove(prefixes[AddressType] + PodUID(key.Cluster, key.Name))
+		delete(b.built, key)
+	}
+}
+
+// build returns a pod's resource, or nil if it must not be published.
+func (b *podBuilder) build(key registry.Key, memberships map[registry.Name]membership) *Resource {
 	defer b.warnings.finish(key)
-	o := b.Registry.Get(key)
-	if o == nil || !b.reachable(key.Cluster) {
+	o := b.scope.config.Registry.Get(key)
+	if o == nil || !b.scope.reachable(key.Cluster) {
 		b.policies.leave(key)
 		return nil
 	}
 	pod := o.Value.(*registry.Pod)
 	l := o.Labels
-	w := b.workload(key.Cluster, "/Pod/"+key.Name.String())
-	if b.local(key.Cluster) && !pod.HostNetwork {
+	w := b.scope.workload(key.Cluster, "/Pod/"+key.Name.String())
+	if b.scope.local(key.Cluster) && !pod.HostNetwork {
 		var known bool
 		w.AuthorizationPolicies, known = b.policies.join(o)
 		if !known {
 			return nil
 		}
 		if g := b.policies.ofPod[key]; g != nil && g.unchecked {
-			b.warn(o, "its policies with a selector exceed %d KiB, so a new one may leave open connections open",
+			b.warnings.add(o, "its policies with a selector exceed %d KiB, so a new one may leave open connections open",
 				maxStableBytes>>10)
 		}
 	}
@@ -82,10 +98,10 @@ func (b *builder) buildPod(key registry.Key) *Resource {
 	if !pod.Ready {
 		w.Status = istioworkload.WorkloadStatus_UNHEALTHY
 	}
-	if pod.HostNetwork || slices.ContainsFunc(pod.Addresses, func(a netip.Addr) bool { return !b.keeps(o, a) }) {
+	if pod.HostNetwork || slices.ContainsFunc(pod.Addresses, func(a netip.Addr) bool { return !b.claims.keeps(o, a) }) {
 		w.NetworkMode = istioworkload.NetworkMode_HOST_NETWORK // ztunnel does not look such a workload up by address
 	}
-	if node := b.clusterObject(key.Cluster, registry.Nodes, pod.Node); node != nil {
+	if node := b.scope.clusterObject(key.Cluster, registry.Nodes, pod.Node); node != nil {
 		w.Locality = &istioworkload.Locality{
 			Region: node.Labels["topology.kubernetes.io/region"], Zone: node.Labels["topology.kubernetes.io/zone"],
 			Subzone: node.Labels["topology.istio.io/subzone"],
@@ -93,10 +109,9 @@ func (b *builder) buildPod(key registry.Key) *Resource {
 	}
 	var salt string
 	isWaypoint := false
-	memberships := b.memberships[key]
 	for _, name := range slices.SortedFunc(maps.Keys(memberships), registry.Name.Compare) {
 		m := memberships[name]
-		b.join(w, name, m)
+		b.scope.join(w, name, m)
 		salt += m.salt(name)
 		isWaypoint = isWaypoint || m.waypoint
 	}
@@ -106,33 +121,15 @@ func (b *builder) buildPod(key registry.Key) *Resource {
 
 // setWaypoint sets the waypoint for connections to a pod's address or, if it is a waypoint itself, how ztunnel hands
 // connections to it.
-func (b *builder) setWaypoint(w *istioworkload.Workload, o *registry.Object, isWaypoint bool) {
+func (b *podBuilder) setWaypoint(w *istioworkload.Workload, o *registry.Object, isWaypoint bool) {
 	if g := policy.GatewayOf(o.Labels); g != nil {
-		own := b.waypointNamed(o.Cluster, registry.Name{Namespace: o.Namespace, Name: g.Name})
+		own := b.gateways.waypointNamed(o.Cluster, registry.Name{Namespace: o.Namespace, Name: g.Name})
 		if own.gateway != nil && own.binding != nil {
 			w.ApplicationTunnel = &istioworkload.ApplicationTunnel{Protocol: own.binding.protocol, Port: own.binding.port}
 		}
 		isWaypoint = isWaypoint || g.Waypoint || own.gateway != nil
 	}
-	if u, ok := b.waypointFor(o, forWorkloads); ok && !isWaypoint && u.pod != o.Key {
-		w.Waypoint = b.required(u, sameNetwork)
+	if u, ok := b.waypoints.waypointFor(o, forWorkloads); ok && !isWaypoint && u.pod != o.Key {
+		w.Waypoint = b.waypoints.required(u, sameNetwork)
 	}
-}
-
-// buildNetworkGateways returns a workload for the gateway of each other network, from which ztunnel takes its identity.
-func (b *builder) buildNetworkGateways() (resources []*Resource) {
-	for _, o := range b.networks {
-		w := b.workload(o.Cluster, Gateways.Group+"/Gateway/"+o.Name.String())
-		w.Name = o.Name.Name
-		w.Namespace = o.Namespace
-		w.TunnelProtocol = istioworkload.TunnelProtocol_HBONE
-		w.ServiceAccount = cmp.Or(o.Annotations[annotationAccount], w.Name)
-		if g := o.Value.(*gateway); g.address.IsValid() {
-			w.Addresses = [][]byte{g.address.AsSlice()}
-		} else {
-			w.Hostname = g.hostname
-		}
-		resources = append(resources, workloadResource(w, ""))
-	}
-	return resources
 }

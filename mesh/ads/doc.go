@@ -3,7 +3,8 @@
 // come from the agent's SDS and ECDS, which these resources refer to.
 //
 // Resources of a destination are built once and shared by all proxies that see it alike (catalog.go, outbound.go).
-// The rest belong to one proxy (config.go, inbound.go).
+// The rest belong to one proxy. config.go assembles them from its inputs (inputs.go), with a builder for each
+// kind of listener.
 //
 // The package does not use go-control-plane's server and caches. They order responses by type, but cannot withhold one
 // endpoint set until its cluster is accepted, or resend it when an unchanged name warms again. They also keep a version

@@ -3,9 +3,9 @@ package ads
 import (
 	"slices"
 
-	"github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
-	"github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
-	"github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
+	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
 	internalv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/internal_upstream/v3"
 )
 
@@ -49,6 +49,7 @@ const othersKey, endpointsKey = "others", "endpoints"
 func outsideHop(name, listener, others, endpoints string) *clusterv3.Cluster {
 	c := hopCluster(name, listener)
 	c.Metadata = metadataOf(clusterMetadata, textStruct(othersKey, others, endpointsKey, endpoints))
-	c.TransportSocket = hopSocket(&internalv3.InternalUpstreamTransport_MetadataValueSource{Kind: ofCluster, Name: clusterMetadata})
+	c.TransportSocket = hopSocket(
+		&internalv3.InternalUpstreamTransport_MetadataValueSource{Kind: ofCluster, Name: clusterMetadata})
 	return c
 }

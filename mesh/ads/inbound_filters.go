@@ -1,9 +1,9 @@
 package ads
 
 import (
-	"github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
-	"github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
+	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 	tcpproxyv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/tcp_proxy/v3"
 	"google.golang.org/protobuf/types/known/durationpb"
@@ -111,7 +111,8 @@ func (c *inboundFilters) tcp(chain, cluster, scope string, fields ...map[string]
 	for _, f := range tcpPolicyFilters {
 		filters = append(filters, f.network(scope))
 	}
-	logs := append(c.logs.chainLogs(chain, false, append(fields, envoy.DecisionFields(false))...), reportConnections(scope))
+	fields = append(fields, envoy.DecisionFields(false))
+	logs := append(c.logs.chainLogs(chain, false, fields...), reportConnections(scope))
 	p := tcpProxy("inbound", cluster, logs)
 	p.AccessLogOptions = &tcpproxyv3.TcpProxy_TcpAccessLogOptions{
 		FlushAccessLogOnConnected: chain == plainTCPChain, AccessLogFlushInterval: durationpb.New(reportEvery),

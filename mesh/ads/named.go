@@ -155,8 +155,8 @@ func (h *namedHosts) listener(p *outsidePort) *listenerv3.Listener {
 	chains := map[hostPath]*onMatch{}
 	for _, d := range p.names {
 		to, _ := h.pathOf(d, p.number)
-		// The names of HTTP ports are matched by namedHosts.routes. TLS to an external destination's HTTP port is treated as
-		// TLS to an unknown address.
+		// The names of HTTP ports are matched by namedHosts.routes. TLS to an external destination's HTTP port is
+		// treated as TLS to an unknown address.
 		if portOf(d, p.number).Protocol != mesh.TCP {
 			if d.External == nil {
 				continue

@@ -65,8 +65,8 @@ type precheckBuilder struct {
 	chains  []*listenerv3.FilterChain // one for each cluster of the application
 }
 
-// tcp returns the filters of an inbound TCP chain that reaches the application's cluster through the
-// precheck. application is the format string of the application's address, for the access log.
+// tcp returns the filters of an inbound TCP chain that reaches the application's cluster through the precheck.
+// application is the format string of the application's address, for the access log.
 func (b *precheckBuilder) tcp(chain, cluster, scope, application string) []*listenerv3.Filter {
 	filters := b.filters.tcp(chain, precheckName, scope, map[string]string{"upstream_host": application})
 	editChain(&listenerv3.FilterChain{Filters: filters}, func(p *tcpproxyv3.TcpProxy) {

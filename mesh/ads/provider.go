@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
+	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
 
 	"github.com/chancery-project/chancery/mesh"
 	"github.com/chancery-project/chancery/policy"

@@ -4,7 +4,7 @@ import (
 	"strings"
 
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
-	"github.com/envoyproxy/go-control-plane/envoy/service/discovery/v3"
+	discoveryv3 "github.com/envoyproxy/go-control-plane/envoy/service/discovery/v3"
 	rdsv3 "github.com/envoyproxy/go-control-plane/envoy/service/route/v3"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"

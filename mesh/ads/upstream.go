@@ -1,8 +1,10 @@
 package ads
 
 import (
-	"github.com/envoyproxy/go-control-plane/envoy/config/accesslog/v3"
-	"github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
+	"slices"
+
+	accesslogv3 "github.com/envoyproxy/go-control-plane/envoy/config/accesslog/v3"
+	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
 	ondemandv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/on_demand/v3"
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 	"google.golang.org/protobuf/types/known/durationpb"
@@ -45,7 +47,8 @@ func (dialedCluster) http(logs []*accesslogv3.AccessLog, filters ...*hcmv3.HttpF
 	wait := httpFilter("wait", &ondemandv3.OnDemand{
 		Odcds: &ondemandv3.OnDemandCds{Source: lookups, Timeout: durationpb.New(lookupTimeout)},
 	})
-	m := httpProxy("outbound", blockedCluster, logs, append([]*hcmv3.HttpFilter{wait}, filters...)...)
+	m := httpProxy("outbound", blockedCluster, logs, filters...)
+	m.HttpFilters = slices.Insert(m.HttpFilters, 0, wait)
 	routeToCluster(m, innerPrefix+dialedAddress)
 	return m
 }

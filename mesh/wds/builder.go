@@ -86,8 +86,8 @@ func (b *builder) run(ctx context.Context) {
 	config := b.scope.config
 	watch := config.Registry.Watch()
 	b.policies = policies{
-		ctx: ctx, follow: config.Subscribe, perPod: config.PerPod, logger: config.Logger, wake: func() { watch.Touch() },
-		batch: &b.batch, cluster: b.scope.cluster,
+		ctx: ctx, follow: config.Subscribe, perPod: config.PerPod, logger: config.Logger,
+		wake: func() { watch.Touch() }, batch: &b.batch, cluster: b.scope.cluster,
 		groups: map[string]*group{}, ofPod: map[registry.Key]*group{}, users: map[string]int{},
 	}
 	if !b.awaitPolicies(ctx) {

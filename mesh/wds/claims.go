@@ -40,7 +40,8 @@ type claims struct {
 
 	on map[netip.Addr][]claim   // sorted by claim.compare, so the first is the owner's
 	by map[registry.Key][]claim // a Service's key has no cluster
-	// ofEntries are the single addresses that entries ask for. True means that other clusters' objects must not have it.
+	// ofEntries are the single addresses that entries ask for. True means that other clusters' objects must not
+	// have it.
 	ofEntries map[netip.Addr]bool
 }
 

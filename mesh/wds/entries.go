@@ -56,7 +56,8 @@ func (b *entryBuilder) update(batch batch, services map[registry.Name]bool, pods
 	defer b.warnings.finish(registry.Key{Kind: registry.ServiceEntries})
 	b.claims.ofEntries = map[netip.Addr]bool{}
 	b.depends = map[registry.Name]bool{}
-	all := slices.Concat(b.scope.config.Registry.List(registry.ServiceEntries), b.scope.config.Registry.List(registry.WorkloadEntries))
+	objects := b.scope.config.Registry
+	all := slices.Concat(objects.List(registry.ServiceEntries), objects.List(registry.WorkloadEntries))
 	slices.SortStableFunc(all, func(x, y *registry.Object) int { return x.Created.Compare(y.Created) })
 	taken := map[registry.Name]bool{}
 	var resources []*Resource
@@ -178,7 +179,9 @@ func (b *entryBuilder) publishable(host string) bool {
 }
 
 // freeAddresses leaves out the addresses of Services and pods. A range may cover some: ztunnel prefers an exact match.
-func (b *entryBuilder) freeAddresses(o *registry.Object, prefixes []netip.Prefix) (all []*istioworkload.NetworkAddress) {
+func (b *entryBuilder) freeAddresses(
+	o *registry.Object, prefixes []netip.Prefix,
+) (all []*istioworkload.NetworkAddress) {
 	for _, p := range prefixes {
 		a := &istioworkload.NetworkAddress{Network: b.scope.network(b.scope.cluster), Address: p.Addr().AsSlice()}
 		if !p.IsSingleIP() {

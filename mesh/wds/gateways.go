@@ -49,20 +49,21 @@ type gatewayIndex struct {
 // resolve reads all Gateways again, and reports whether a waypoint or network gateway has changed.
 func (x *gatewayIndex) resolve() bool {
 	defer x.warnings.finish(registry.Key{Kind: Gateways})
+	config := x.scope.config
 	objects := sync.OnceValue(x.objectsByAddress)
 	g := gateways{
 		waypoints: map[registry.Key]waypoint{}, services: map[registry.Name]bool{},
 		networks: map[string]*registry.Object{}, byAddress: map[string]bool{},
 	}
-	for _, o := range x.scope.config.Registry.List(Gateways) {
+	for _, o := range config.Registry.List(Gateways) {
 		w := waypoint{gateway: o.Value.(*gateway)}
 		network := x.scope.network(o.Cluster)
 		switch {
 		case w.port == 0 || !x.scope.visible(o.Cluster):
 			continue
-		case w.eastWest && o.Namespace != x.scope.config.rootNamespace() && !slices.Contains(x.scope.config.GatewayNamespaces, o.Namespace):
+		case w.eastWest && o.Namespace != config.rootNamespace() && !slices.Contains(config.GatewayNamespaces, o.Namespace):
 			x.warnings.add(o, "it is ignored: a network gateway must be in %s or in mesh.ztunnel.gatewayNamespaces",
-				x.scope.config.rootNamespace())
+				config.rootNamespace())
 			continue
 		case w.eastWest:
 			if !x.scope.reachable(o.Cluster) && g.networks[network] == nil && (w.hostname != "" || w.address.IsValid()) {
@@ -70,7 +71,7 @@ func (x *gatewayIndex) resolve() bool {
 			}
 			continue
 		case w.hostname != "":
-			if rest, ok := strings.CutSuffix(w.hostname, ".svc."+x.scope.config.ClusterDomain); ok && strings.Count(rest, ".") == 1 {
+			if rest, ok := strings.CutSuffix(w.hostname, ".svc."+config.ClusterDomain); ok && strings.Count(rest, ".") == 1 {
 				w.service.Name, w.service.Namespace, _ = strings.Cut(rest, ".")
 			}
 		case w.address.IsValid():
@@ -122,7 +123,8 @@ func (x *gatewayIndex) objectsByAddress() map[namespacedAddress][]registry.Key {
 	return all
 }
 
-// ownerOf selects among the objects that have a Gateway's IP address: a Service in its cluster, or a pod, preferably local.
+// ownerOf selects among the objects that have a Gateway's IP address: a Service in its cluster, or a pod, preferably
+// local.
 func (x *gatewayIndex) ownerOf(o *registry.Object, objects []registry.Key) (service registry.Name, pod registry.Key) {
 	for _, key := range objects {
 		if key.Kind == registry.Services && x.scope.home(key.Cluster) == x.scope.home(o.Cluster) {

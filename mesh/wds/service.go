@@ -170,7 +170,8 @@ func (b *serviceBuilder) describe(
 				Address: a.AsSlice()})
 		}
 		if len(in.Ports) > manyPorts && len(in.Ports)*len(in.Endpoints) > maxEndpointPorts {
-			b.warnings.add(in.Object, "its endpoints are left out: with more than %d ports, the limit is %d for all endpoints",
+			b.warnings.add(in.Object,
+				"its endpoints are left out: with more than %d ports, the limit is %d for all endpoints",
 				manyPorts, maxEndpointPorts)
 		} else if b.scope.reachable(in.Cluster) {
 			resources = append(resources, b.endpoints(out, base, in)...)
@@ -333,7 +334,9 @@ func (b *serviceBuilder) loadBalancing(in registry.Instance) *istioworkload.Load
 
 // twin returns a copy of a waypoint's Service that has no address. Only the endpoints within the limit join it. A
 // STRICT preference could not do that, because ztunnel would then require the same zone too, instead of preferring it.
-func (b *serviceBuilder) twin(s *istioworkload.Service, limit istioworkload.LoadBalancing_Scope) *istioworkload.Service {
+func (b *serviceBuilder) twin(
+	s *istioworkload.Service, limit istioworkload.LoadBalancing_Scope,
+) *istioworkload.Service {
 	return &istioworkload.Service{
 		Name: s.Name, Namespace: s.Namespace, Ports: s.Ports, LoadBalancing: s.LoadBalancing,
 		Hostname: b.scope.twinHost(registry.Name{Namespace: s.Namespace, Name: s.Name}, limit),

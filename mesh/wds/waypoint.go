@@ -13,8 +13,8 @@ import (
 )
 
 // This file decides which waypoint a Service or pod uses. A limit says how far from the client the waypoint's pods may
-// be: anywhere, sameNetwork or sameCluster. A stock ztunnel cannot apply such a limit, so it is
-// sent a twin of the waypoint's Service that has only the endpoints within the limit.
+// be: anywhere, sameNetwork or sameCluster. A stock ztunnel cannot apply such a limit, so it is sent a twin of the
+// waypoint's Service that has only the endpoints within the limit.
 
 const (
 	labelWaypoint    = "istio.io/use-waypoint"
@@ -26,7 +26,8 @@ const (
 	sameNetwork = istioworkload.LoadBalancing_NETWORK
 )
 
-// waypointChoice is an object's choice of a waypoint. The embedded waypoint is zero if the Gateway is missing or may not be used.
+// waypointChoice is an object's choice of a waypoint. The embedded waypoint is zero if the Gateway is missing or may
+// not be used.
 type waypointChoice struct {
 	waypoint
 	name registry.Name // of the Gateway, as the label has it
@@ -122,7 +123,9 @@ func (r *waypointRouter) waypointFor(o *registry.Object, suits func(*gateway) bo
 }
 
 // required returns the address of a waypoint that connections must pass, and warns if the waypoint cannot be used.
-func (r *waypointRouter) required(u waypointChoice, limit istioworkload.LoadBalancing_Scope) *istioworkload.GatewayAddress {
+func (r *waypointRouter) required(
+	u waypointChoice, limit istioworkload.LoadBalancing_Scope,
+) *istioworkload.GatewayAddress {
 	const prefix = "connections fail: waypoint %s "
 	switch {
 	case u.refused != nil:
@@ -137,7 +140,9 @@ func (r *waypointRouter) required(u waypointChoice, limit istioworkload.LoadBala
 
 // address returns the reference to a waypoint within a limit. For a waypoint that cannot be used, it names a host that
 // does not exist, so that connections fail instead of bypassing the waypoint's policies.
-func (r *waypointRouter) address(u waypointChoice, limit istioworkload.LoadBalancing_Scope) *istioworkload.GatewayAddress {
+func (r *waypointRouter) address(
+	u waypointChoice, limit istioworkload.LoadBalancing_Scope,
+) *istioworkload.GatewayAddress {
 	switch {
 	case u.service != registry.Name{}:
 		return byHostname(u.service.Namespace, r.scope.twinHost(u.service, limit), u.port)
@@ -213,7 +218,9 @@ func (r *waypointRouter) setWaypoints(out *service, s *istioworkload.Service, of
 }
 
 // serving reports whether a waypoint has a usable endpoint within a limit, among some instances of its Service.
-func (r *waypointRouter) serving(u waypointChoice, instances []registry.Instance, limit istioworkload.LoadBalancing_Scope) bool {
+func (r *waypointRouter) serving(
+	u waypointChoice, instances []registry.Instance, limit istioworkload.LoadBalancing_Scope,
+) bool {
 	isUsable := func(e registry.Endpoint) bool { return usable(instances[0], e) }
 	for _, in := range instances {
 		routed := r.scope.reachable(in.Cluster) || r.gateways.current.networks[r.scope.network(in.Cluster)] != nil

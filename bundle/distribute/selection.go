@@ -35,8 +35,10 @@ func topologyOf(c *Config, now time.Time) (t siblings.Topology) {
 
 // selectCRLs returns what proxies get. The CRLs of the hierarchy count like this CA's own: one that is missing or has
 // expired is left out, and affects only its issuer's leaves. So no cluster can lift the revocations of the others. If
-// the parent withholds CRLs, they go only to files.
-func selectCRLs(c *Config, others *siblings.Set, l *revocation.Lists, now time.Time) *siblings.Selection {
+// the parent withholds CRLs, they go only to files. unused is the result of unusedIssuers.update.
+func selectCRLs(
+	c *Config, others *siblings.Set, l *revocation.Lists, unused map[string]bool, now time.Time,
+) *siblings.Selection {
 	own := siblings.Lists{CRLs: l.CRLs, Issuers: l.Issuers}
 	t := topologyOf(c, now)
 	t.Orphaned = l.Orphaned
@@ -46,7 +48,7 @@ func selectCRLs(c *Config, others *siblings.Set, l *revocation.Lists, now time.T
 	t.Follows = s.Parent != nil
 	all := own
 	if t.Hierarchy {
-		all = withHierarchy(own, s, l.Bundle, now)
+		all = withHierarchy(own, s, l.Bundle, unused, now)
 	}
 	t.ParentHolds = parentHolds(s)
 	if t.Follows {
@@ -71,7 +73,9 @@ func selectCRLs(c *Config, others *siblings.Set, l *revocation.Lists, now time.T
 }
 
 // withHierarchy adds the usable CRLs of the other CAs in the hierarchy.
-func withHierarchy(own siblings.Lists, s *document.DomainState, b *trust.Bundle, now time.Time) siblings.Lists {
+func withHierarchy(
+	own siblings.Lists, s *document.DomainState, b *trust.Bundle, unused map[string]bool, now time.Time,
+) siblings.Lists {
 	if len(own.CRLs) == 0 {
 		return own
 	}
@@ -90,7 +94,7 @@ func withHierarchy(own siblings.Lists, s *document.DomainState, b *trust.Bundle,
 	out := siblings.Lists{CRLs: slices.Clone(own.CRLs), Issuers: slices.Clone(own.Issuers)}
 	for _, id := range order {
 		c := newest[id]
-		isOwn := s.Authorities.Get(document.KindIssuer, id) != nil
+		isOwn := unused[id] || s.Authorities.Get(document.KindIssuer, id) != nil
 		valid := roots[c.Root] && now.Before(c.Next) && !now.After(c.Until)
 		if isOwn || !valid || len(out.Issuers)+len(c.Chain) > trust.MaxIssuerCRLs {
 			continue

@@ -43,6 +43,7 @@ type sender struct {
 	newIssuer  time.Time                    // when the CRL of an issuer first appeared, other than at the start
 	portion    *document.Portion            // the identities that were told to renew at once; nil if there are none
 	selected   selected
+	unused     unusedIssuers
 }
 
 // selected records what the current selection was made from.
@@ -126,7 +127,8 @@ func (s *sender) reselect() bool {
 	if next.revision == last.revision && next.version == last.version && now.Sub(last.at) < reselectEvery {
 		return false
 	}
-	chosen := selectCRLs(s.config, s.siblings, s.lists, now)
+	unused := s.unused.update(s.config.state(), s.config.Authority.Document().Imported, now)
+	chosen := selectCRLs(s.config, s.siblings, s.lists, unused, now)
 	s.siblings.AddSidecars(chosen, s.config.state(), s.lists.Bundle, s.lists.RootCRLs, now)
 	chosen.Gaps = append(chosen.Gaps, hierarchyGaps(s.config.state(), now)...)
 	s.selected = next

@@ -128,11 +128,15 @@ func (s *DomainState) keepUnderSigner(root string) {
 			a.Chain += string(trust.EncodeCertificates(cert))
 		}
 	}
+	aborted := s.Rotation != nil && s.Rotation.ToRoot == root && !s.Rotation.HasSigned()
 	for _, x := range s.Downstream { // a cluster that is absent cannot send its entries again
 		for i := range x.CRLs {
 			if crl := &x.CRLs[i]; crl.Root == root && crl.Entries > 0 {
 				crl.Root = c.Signer
 				crl.Chain = append(slices.Clip(crl.Chain), cert.Raw)
+				if aborted { // the cluster discards the issuer too, which must not look like a loss
+					crl.Added = 0
+				}
 			}
 		}
 	}

@@ -163,6 +163,9 @@ func (s *sim) importBackup(c *world.CA, b backup) reply {
 // restore imports a backup, and notes what the report says is lost. The caller or supervise starts the servers.
 func (s *sim) restore(c *site, b backup, storeLost bool) bool {
 	s.impair(c, nil, networkLag)
+	if c.hasClockAhead() {
+		delete(c.Config, "rotation") // with an earlier state, rotation.replace would create another root
+	}
 	c.OldKeys = c.keyStore
 	r := s.importBackup(c.CA, b)
 	var report struct{ Kept, Lost, Warnings []string }

@@ -131,8 +131,8 @@ func (c *chooser) source(s *sim) string {
 }
 
 func (c *chooser) rotations(s *sim, main *site) {
-	if slices.ContainsFunc(main.Replicas, func(r *world.Replica) bool { return r.Clock.Offset() > 0 }) {
-		return // a root from the future is of no use until then, as docs/operate/outages.md says
+	if main.hasClockAhead() {
+		return
 	}
 	start := 1.0
 	if main.rotation.Rotation != nil {

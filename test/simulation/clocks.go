@@ -21,6 +21,12 @@ func (s *sim) setClock(args []string) bool {
 	return s.begin(f, args[2])
 }
 
+// hasClockAhead reports whether a server's clock is ahead. The operator then lets it create no root, which would be of
+// no use until its validity begins, as docs/operate/outages.md says.
+func (c *site) hasClockAhead() bool {
+	return slices.ContainsFunc(c.Replicas, func(r *world.Replica) bool { return r.Clock.Offset() > 0 })
+}
+
 // mistimed reports whether a host's clock is wrong, or was corrected less than recoveryLag ago.
 func (s *sim) mistimed(h *world.Host) bool { return s.inWindow("set-clock " + h.Name) }
 

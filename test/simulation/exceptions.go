@@ -81,6 +81,16 @@ var Exceptions = []Exception{{
 	Says: "at most 10 minutes for consumers that are disconnected or have exited", Told: `"absentUntil"`,
 	covers: func(s *sim, v violation) bool { return v.lacksTrust() && (s.cutOff(v.verifier) || s.cutOff(v.prover)) },
 }, {
+	// No gate waits for a revoked identity. Until its agent returns, it has only a revoked SVID, which its peers reject.
+	Name: "revoked while absent", Page: "docs/operate/rotation.md", Says: "or its identity is revoked",
+	covers: func(s *sim, v violation) bool {
+		if !v.lacksTrust() || v.token || !s.cutOff(v.verifier) {
+			return false
+		}
+		held := v.verifier.X509()
+		return held != nil && held.LeafSince.Before(v.verifier.restored) && s.isWithdrawn(serialOf(held.Leaf()))
+	},
+}, {
 	Name: "override", Page: "docs/operate/rotation.md",
 	Says: "The consumers that lag may then reject their peers", Told: `"overrides": \[\s*\{`,
 	covers: func(_ *sim, v violation) bool { return v.lacksTrust() },

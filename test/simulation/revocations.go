@@ -141,6 +141,7 @@ func (s *sim) syncExclusions(c *site) {
 		case !blocked && w.exclusions[c] != nil && !w.exclusions[c].confirmed:
 			delete(w.exclusions, c)
 			w.admitted = time.Now()
+			w.restored = w.admitted
 		}
 	}
 }

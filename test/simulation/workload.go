@@ -32,6 +32,7 @@ type workload struct {
 	exclusions   map[*site]*exclusion // by the site that imposed them
 	revoking     int                  // running commands that revoke its SVID, which it may lose before they return
 	admitted     time.Time            // since when it may get SVIDs
+	restored     time.Time            // when a revocation of its identity was last lifted
 	agentStarted time.Time
 	captured     bool // by a rival, directly or through its CA
 

@@ -30,7 +30,7 @@ type Examination struct {
 	State    *health.State
 	Scraped  time.Time // when the metrics were last read
 	Routine  bool      // the checks are repeated for the metrics, so they skip the many files of the issuance log
-	// CrossHarm is not empty while SVIDs carry a cross-certificate; see controller.Manager.CrossHarm.
+	// CrossHarm is not empty while SVIDs carry a cross-certificate; see planner.CrossAdvice.CrossHarm.
 	CrossHarm string
 	// CRLGap names the CAs that crl.pem lacks, while files are in use.
 	CRLGap string

@@ -27,8 +27,8 @@ const module = "github.com/chancery-project/chancery/"
 // guarded matches the files that decide who gets a certificate, and what is trusted.
 var guarded = []string{
 	"trust/*.go", "ca/*.go", "ca/lint/*.go", "ca/pkcs10/*.go", "sds/*.go", "admin/access/*.go", "sync/client/pinned*.go",
-	"csr/*.go", "csr/satoken/*.go", "csr/podauth/*.go", "agent/attestor.go", "agent/csi/*.go",
-	"server/adminapi/scope/*.go",
+	"csr/*.go", "csr/signing/*.go", "csr/satoken/*.go", "csr/podauth/*.go", "agent/attestor.go", "agent/csi/*.go",
+	"server/adminapi/scope/*.go", "mesh/meshserver/scope_rules.go", "mesh/meshagent/volumes.go",
 }
 
 //go:embed exceptions.txt

@@ -16,7 +16,7 @@ var public = []string{"trust", "trust/mtls", "trust/spiffebundle", "api/chancery
 
 // calledByLibraries are the methods that only implement an interface of another module.
 var calledByLibraries = strings.Fields(`
-	Pop MarshalText UnmarshalJSONFrom UnmarshalYAML ReadTiles SaveTiles
+	Pop MarshalText MarshalJSONTo UnmarshalJSONFrom UnmarshalYAML ReadTiles SaveTiles
 	GRPCStatus ClientHandshake OverrideServerName AuthType
 	DeltaSecrets DeltaExtensionConfigs StreamRoutes
 	OnJWTBundlesUpdate OnJWTBundlesWatchError SubscribeToX509Bundles SubscribeToJWTBundles

@@ -358,7 +358,7 @@ var fullStages = []stage{{
 	covers: "the race detector on the commands, the node agent and all other packages that start goroutines",
 	Steps: []step{
 		{Packages: with(raceRest, except(concurrent)...), Race: true, Short: true},
-		{Packages: []string{"agent"}, Only: []string{"TestNode.*"}, Race: true},
+		{Packages: []string{"agent", "mesh/meshagent"}, Only: []string{"TestNode.*"}, Race: true},
 	},
 }, {
 	Name: "sources", Suite: "full", Tools: with(commonTools, "bao"), Binary: true,

@@ -19,6 +19,7 @@ import (
 // ReasonOutOfScope is that of every rejection by a scope.
 const ReasonOutOfScope = "OUT_OF_SCOPE"
 
+// Reject returns the rejection of a call that reaches beyond the caller's scopes.
 func Reject(format string, args ...any) *access.Rejection {
 	message := fmt.Sprintf(format, args...)
 	return &access.Rejection{Code: codes.PermissionDenied, Reason: ReasonOutOfScope, Message: message}

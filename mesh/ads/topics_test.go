@@ -28,7 +28,7 @@ func TestAddressesThatWaitForAServerAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, update := onDemandStream(t)
 		held := countedTopics{}
-		s.server.cfg.Topics = held
+		s.topics.source = held
 		update(true)
 		marks := map[string]*mesh.Resource{
 			mesh.PartialKey: {}, mesh.RangeOf(podIP, "").Key(): {}, mesh.AddressTopic(podIP).Key(): {},
@@ -75,16 +75,16 @@ func TestAProxysTopicsSelectEachRelatedDestination(t *testing.T) {
 	ips := []netip.Addr{podIP}
 	served := []mesh.Port{{Endpoints: []mesh.Endpoint{{Address: podIP.String()}}}}
 	for _, p := range []*Proxy{{IPs: ips, HasInternalListeners: true}, {IPs: ips, Outbound: []Outbound{{Destination: "bank/db"}}}} {
-		o := own{proxy: p, client: client, policies: policies}
+		o := proxyInputs{proxy: p, client: client, policies: policies}
 		topics := p.topics(client, policies)
 		for _, d := range []*mesh.Destination{
 			{Name: "bank/db"}, {Name: "shop/own", Ports: served}, {Name: "bank/foreign", Ports: served},
 			{Name: "auth/authz", Hosts: []string{"authz", "authz.example"}},
 			{Name: "x/named", Hosts: []string{"example.org"}, External: new(mesh.External)},
-			{Name: "x/shared", Outside: &mesh.Outside{Host: "example.org"}},
-			{Name: "shop/entry", Outside: &mesh.Outside{Namespace: "shop", Host: "example.org"}},
-			{Name: "bank/entry", Outside: &mesh.Outside{Namespace: "bank", Host: "example.org"}},
-			{Name: "bank/provider", Outside: &mesh.Outside{Namespace: "bank", Host: "authz.example"}},
+			{Name: "x/shared", Outside: &mesh.Outside{Kind: mesh.ByHost, Name: "example.org"}},
+			{Name: "shop/entry", Outside: &mesh.Outside{Namespace: "shop", Kind: mesh.ByHost, Name: "example.org"}},
+			{Name: "bank/entry", Outside: &mesh.Outside{Namespace: "bank", Kind: mesh.ByHost, Name: "example.org"}},
+			{Name: "bank/provider", Outside: &mesh.Outside{Namespace: "bank", Kind: mesh.ByHost, Name: "authz.example"}},
 			{Name: "x/served", External: &mesh.External{
 				Backends: []mesh.Backend{{}}, Egress: &mesh.Egress{Namespace: "shop", ServiceAccount: "egress"},
 			}},

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"crypto/x509"
 	"errors"
@@ -49,10 +50,7 @@ func InitWithRoots(ctx context.Context, s *Settings, roots []*x509.Certificate, 
 	} else if !errors.Is(err, store.ErrMissing) {
 		return err
 	}
-	if err := s.CheckIssuers(s.Storage.domain); err != nil {
-		return s.configError(err)
-	}
-	if err := s.checkCRLFile(s.Storage.domain); err != nil {
+	if err := cmp.Or(s.CheckIssuers(s.Storage.domain), s.checkCRLFile(s.Storage.domain)); err != nil {
 		return s.configError(err)
 	}
 	if err := replica.CheckUnseen(s.Storage.store.MarkFile(), s.Storage.domain, s.State.SealingKey); err != nil {

@@ -125,7 +125,7 @@ func (c *Client) call(
 	return c.send(ctx, conn, t, &chanceryv1.IssueRequest{Requests: requests, Agent: c.config.Agent})
 }
 
-// send makes the call Issue, which the server handles in Service.issueBatch, in csr/native.go.
+// send makes the call Issue, which the server handles in nativeAPI.issueBatch, in csr/native.go.
 func (c *Client) send(
 	ctx context.Context, conn *grpc.ClientConn, t attempt, r *chanceryv1.IssueRequest,
 ) (*chanceryv1.IssueResponse, error) {

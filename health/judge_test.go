@@ -314,7 +314,7 @@ func TestCatalogue(t *testing.T) {
 	made := idsInCode(t, ".", "../diagnose/doctor", "../admin/status", "../server",
 		"../bundle/distribute", "../bundle/federation", "../bundle/jwtkeys",
 		"../sync/hub", "../server/adminapi", "../fleet", "../mesh/policyserver",
-		"../rotate/bundlekey", "../server/sources", "../mesh/control",
+		"../rotate/bundlekey", "../server/sources", "../mesh/control", "../mesh/meshserver",
 		"../cmd/chancery/status")
 	seen := map[string]bool{}
 	for _, e := range Catalogue {

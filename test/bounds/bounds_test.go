@@ -23,9 +23,8 @@ import (
 	"google.golang.org/protobuf/reflect/protoregistry"
 	istio "istio.io/api/security/v1alpha1"
 
-	_ "github.com/chancery-project/chancery/agent" // for the descriptors of every service that it can serve
+	_ "github.com/chancery-project/chancery/cmd/chancery/extensions" // for the descriptors of every service
 	"github.com/chancery-project/chancery/internal/testenv"
-	_ "github.com/chancery-project/chancery/server" // likewise
 	"github.com/chancery-project/chancery/test/process"
 	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )

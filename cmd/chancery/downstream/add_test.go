@@ -11,6 +11,8 @@ import (
 
 	"sigs.k8s.io/yaml"
 
+	"github.com/chancery-project/chancery/cmd/chancery/extensions"
+	"github.com/chancery-project/chancery/internal/config"
 	"github.com/chancery-project/chancery/server"
 	"github.com/chancery-project/chancery/server/sources"
 	"github.com/chancery-project/chancery/test/process"
@@ -55,23 +57,23 @@ func TestTheValuesConfigureAServerThatFollows(t *testing.T) {
 		t.Fatalf("%v: %s", err, out)
 	}
 	var configMap struct{ Data map[string]string }
-	var config server.Config
+	decoded := server.NewConfig(extensions.Server())
 	for object := range strings.SplitSeq(out, "\n---\n") { // only the ConfigMap has data
 		if err := yaml.Unmarshal([]byte(object), &configMap); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if err := yaml.UnmarshalStrict([]byte(configMap.Data["server.yaml"]), &config); err != nil {
+	if err := config.Decode([]byte(configMap.Data["server.yaml"]), decoded); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := sources.ParseParent(config.Parent); err != nil {
+	if _, err := sources.ParseParent(decoded.Parent); err != nil {
 		t.Fatal(err)
 	}
 	want := sources.ChanceryConfig{
 		Server: i.Server, Cluster: i.Name, BundleKey: i.BundleKey, JoinTokenFile: "/etc/chancery/join/token",
 	}
-	if *config.Parent.Chancery != want || config.Parent.Lifetime != i.IssuerLifetime ||
-		config.TrustDomain != i.TrustDomain {
+	if *decoded.Parent.Chancery != want || decoded.Parent.Lifetime != i.IssuerLifetime ||
+		decoded.TrustDomain != i.TrustDomain {
 		t.Errorf("the config is:\n%s", configMap.Data["server.yaml"])
 	}
 	if got := configMap.Data["parent-root.pem"]; got != i.Root {

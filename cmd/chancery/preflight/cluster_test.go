@@ -21,7 +21,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/chancery-project/chancery/admin/cli"
-	"github.com/chancery-project/chancery/deploy/bootstrap"
+	"github.com/chancery-project/chancery/cmd/chancery/extensions"
 	"github.com/chancery-project/chancery/deploy/preflight"
 	"github.com/chancery-project/chancery/test/apiserver"
 	"github.com/chancery-project/chancery/test/process"
@@ -48,7 +48,7 @@ func (c cluster) run(name string, test func(cluster)) {
 // execute runs the command, and returns its output and exit code.
 func (c cluster) execute(args string) (string, int) {
 	var out bytes.Buffer
-	cmd := Command(bootstrap.Extensions{})
+	cmd := Command(extensions.Chart())
 	cmd.SilenceUsage = true
 	cmd.SetArgs(append(strings.Fields(args), "--kubeconfig", c.kubeconfig))
 	cmd.SetOut(&out)

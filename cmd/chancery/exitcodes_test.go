@@ -53,9 +53,11 @@ func exitCodesInSource(t *testing.T) exitCodes {
 	t.Helper()
 	files, _ := filepath.Glob("*/*.go")
 	nested, _ := filepath.Glob("*/*/*.go")
+	const meshCommands = "../../mesh/cmd/"
+	ofMesh, _ := filepath.Glob(meshCommands + "*/*.go")
 	expressions := exitCodes{}
 	constants := map[string]string{}
-	for _, file := range slices.Concat(files, nested) {
+	for _, file := range slices.Concat(files, nested, ofMesh) {
 		source, err := os.ReadFile(file)
 		if err != nil {
 			t.Fatal(err)
@@ -64,7 +66,7 @@ func exitCodesInSource(t *testing.T) exitCodes {
 		if err != nil {
 			t.Fatal(err)
 		}
-		dir := filepath.Dir(file)
+		dir := strings.TrimPrefix(filepath.Dir(file), meshCommands)
 		exits := strings.Contains(string(source), "cli.ExitError{")
 		ast.Inspect(f, func(n ast.Node) bool {
 			switch n := n.(type) {

@@ -79,12 +79,12 @@ func (t *token) connection() (*kms.PKCS11, uint64, error) {
 	}
 	conn, err := t.open()
 	if err != nil {
-		t.failed = fmt.Errorf("opening token %s: %w", t.config.URI.token(), err)
+		t.failed = fmt.Errorf("opening token %s: %w", t.config.URI.token, err)
 		t.retry = time.Now().Add(reopenPause)
 		return nil, 0, t.failed
 	}
 	if t.epoch > 0 {
-		t.config.Logger.Warn("reconnected to the PKCS#11 token", "token", t.config.URI.token())
+		t.config.Logger.Warn("reconnected to the PKCS#11 token", "token", t.config.URI.token)
 	}
 	t.conn = conn
 	t.failed = nil
@@ -109,7 +109,7 @@ func (t *token) open() (*kms.PKCS11, error) {
 				"changes", t.config.URI.pinSource)
 	}
 	t.logins++
-	conn, err := kms.New(context.Background(), apiv1.Options{URI: t.config.URI.token(), Pin: pin})
+	conn, err := kms.New(context.Background(), apiv1.Options{URI: t.config.URI.token, Pin: pin})
 	if err == nil {
 		t.refused = pinFile{}
 		return conn, nil
@@ -312,6 +312,6 @@ func (t *token) Close() error {
 	case err := <-done:
 		return err
 	case <-time.After(closeTimeout):
-		return fmt.Errorf("closing token %s: timed out", t.config.URI.token())
+		return fmt.Errorf("closing token %s: timed out", t.config.URI.token)
 	}
 }

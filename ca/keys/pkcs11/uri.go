@@ -36,6 +36,7 @@ type Store interface {
 // URI names a token (RFC 7512).
 type URI struct {
 	path      map[string]string // of the attributes known
+	token     string            // the URI without pin-source
 	pinSource string
 }
 
@@ -65,6 +66,7 @@ func ParseURI(s string) (*URI, error) {
 			}
 		}
 	}
+	u.token = u.encodePath()
 	return u, u.check()
 }
 
@@ -110,13 +112,8 @@ func (u *URI) check() error {
 	return nil
 }
 
-// String returns the URI, which holds no secret.
-func (u *URI) String() string {
-	return u.token() + "?pin-source=" + url.PathEscape(u.pinSource)
-}
-
-// token returns the URI without pin-source.
-func (u *URI) token() string {
+// encodePath returns the URI without pin-source.
+func (u *URI) encodePath() string {
 	var attrs []string
 	for _, k := range known {
 		if v := u.path[k]; v != "" {

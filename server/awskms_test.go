@@ -17,7 +17,7 @@ func TestAWSServer(t *testing.T) {
 	srv, stop := started(t, "keys: {kms: 'awskms:region=eu-central-1'}\n")
 	defer stop()
 	check := func() error {
-		for _, w := range srv.authority.Keys() {
+		for _, w := range srv.state.authority.Signing.Keys() {
 			key, err := w.Open(t.Context())
 			if err == nil {
 				err = keys.Check(key)
@@ -39,7 +39,7 @@ func TestAWSServer(t *testing.T) {
 	if err := check(); err != nil {
 		t.Errorf("with the KMS back: %v", err)
 	}
-	if err := srv.ready(); err != nil {
+	if err := srv.readiness.ready(); err != nil {
 		t.Error(err)
 	}
 }

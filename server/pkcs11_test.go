@@ -21,7 +21,7 @@ func TestSoftHSMServer(t *testing.T) {
 	// and the key health checks, then all run after the sessions were lost.
 	hsmtest.CloseAllSessions(t, hsm.Module)
 	defer runUntilReady(t, srv)()
-	for _, w := range srv.authority.Keys() {
+	for _, w := range srv.state.authority.Signing.Keys() {
 		key, err := w.Open(t.Context())
 		if err == nil {
 			err = keys.Check(key)
@@ -30,7 +30,7 @@ func TestSoftHSMServer(t *testing.T) {
 			t.Errorf("%s after its sessions were closed: %v", w.Name, err)
 		}
 	}
-	if err := srv.ready(); err != nil {
+	if err := srv.readiness.ready(); err != nil {
 		t.Error(err)
 	}
 	resp, err := srv.report.Status("unix:root")

@@ -23,6 +23,14 @@ type idleConnection struct {
 	era  context.Context // the era in which the server was verified; see PinnedTrust.currentEra
 }
 
+// intact reports whether the connection is still the one that carried the last call. gRPC lets calls through before it
+// changes the state to Ready, so a connection that has answered may still show Connecting. One that has broken since
+// shows Idle, because only a call makes it connect again.
+func (k *idleConnection) intact() bool {
+	state := k.conn.GetState()
+	return state == connectivity.Ready || state == connectivity.Connecting
+}
+
 // idleSlot holds at most one idleConnection. The zero value has none. It is safe for concurrent use.
 type idleSlot struct {
 	mu   sync.Mutex      // guards idle
@@ -48,7 +56,7 @@ func (s *idleSlot) keep(k idleConnection) {
 	})
 }
 
-// take returns the idle connection if it is ready and has this server and client certificate, or else nil.
+// take returns the idle connection if it is intact and has this server and client certificate, or else nil.
 func (s *idleSlot) take(to Address, svid *trust.Identity) *grpc.ClientConn {
 	s.mu.Lock()
 	k := s.idle
@@ -57,7 +65,7 @@ func (s *idleSlot) take(to Address, svid *trust.Identity) *grpc.ClientConn {
 	if k == nil {
 		return nil
 	}
-	if k.to != to || k.svid != svid || k.era.Err() != nil || k.conn.GetState() != connectivity.Ready {
+	if k.to != to || k.svid != svid || k.era.Err() != nil || !k.intact() {
 		k.conn.Close()
 		return nil
 	}

@@ -63,6 +63,9 @@ type API struct {
 func NewAPI(config *rest.Config, client *http.Client) (*API, error) {
 	_, err := Group(config, client, runtime.NewScheme(), corev1.SchemeGroupVersion)
 	shared := map[*Kind]*sharedWatch{Services: {}, Namespaces: {}, Nodes: {}, Slices: {}}
+	for _, k := range CallerKinds {
+		shared[k] = new(sharedWatch)
+	}
 	return &API{config, client, shared, &recentDiscovery{byPath: map[string]discovered{}}}, err
 }
 

@@ -11,6 +11,7 @@ import (
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/retention"
 	"github.com/chancery-project/chancery/ca/store/backends"
+	"github.com/chancery-project/chancery/csr/certmanager"
 	"github.com/chancery-project/chancery/csr/clusters"
 	"github.com/chancery-project/chancery/csr/dnsnames"
 	"github.com/chancery-project/chancery/csr/signer"
@@ -136,6 +137,8 @@ type Config struct {
 	Clusters []clusters.Config `json:"clusters,omitempty"`
 	// Signing makes the leader sign Kubernetes certificate requests (docs/integrations/kubernetes.md).
 	Signing *signer.Config `json:"signing,omitempty"`
+	// CertManager makes the leader an issuer for cert-manager's Certificates (docs/identities/secrets.md).
+	CertManager *certmanager.Config `json:"certManager,omitempty"`
 	// Publishing makes the leader publish the local roots to Kubernetes (docs/integrations/kubernetes.md). After
 	// publishing a new root, a rotation waits for twice `kubeletSync` plus `reread`, or for `rotation.readers` if that
 	// is longer.

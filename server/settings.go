@@ -20,6 +20,7 @@ import (
 	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/csr/admission"
+	"github.com/chancery-project/chancery/csr/certmanager"
 	"github.com/chancery-project/chancery/csr/clusters"
 	"github.com/chancery-project/chancery/csr/dnsnames"
 	"github.com/chancery-project/chancery/csr/signer"
@@ -64,10 +65,11 @@ type Settings struct {
 	defaultLog  string // the directory of a new issuance log, if the config has no key issuanceLog
 
 	// These are nil if they are not configured.
-	naming     *namingserver.Settings
-	jwt        *jwtkeys.Settings
-	signing    *signer.Settings
-	publishing *publish.Settings
+	naming      *namingserver.Settings
+	jwt         *jwtkeys.Settings
+	signing     *signer.Settings
+	publishing  *publish.Settings
+	certManager *certmanager.Settings
 }
 
 // Load reads a config file. If this process is root, the state that it creates from then on belongs to the owner of the

@@ -12,6 +12,7 @@ import (
 	"github.com/chancery-project/chancery/bundle/siblings"
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/store/backends"
+	"github.com/chancery-project/chancery/csr/certmanager"
 	"github.com/chancery-project/chancery/csr/clusters"
 	"github.com/chancery-project/chancery/csr/dnsnames"
 	"github.com/chancery-project/chancery/csr/signer"
@@ -162,6 +163,10 @@ func (s *Settings) parseClusters() (err error) {
 	s.naming = namingserver.WithRegistry(s.naming, supplied.Clusters, s.Storage.domain, supplied.RootNamespace,
 		supplied.ClusterDomain)
 	s.signing, err = signer.Parse(s.Signing, s.profile, s.clusters)
+	if err != nil {
+		return err
+	}
+	s.certManager, err = certmanager.Parse(s.CertManager, s.clusters)
 	if err != nil {
 		return err
 	}

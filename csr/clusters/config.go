@@ -191,3 +191,8 @@ func (cs *Clusters) Others(field string, names []string, first Config) (all []Co
 func (cs *Clusters) Besides(one Config) []Config {
 	return collect.Filter(cs.configs, func(c Config) bool { return c.Name != one.Name && c.readable() })
 }
+
+// Own returns the name of the cluster in which the server runs, or "".
+func (cs *Clusters) Own() string {
+	return collect.Find(cs.configs, func(c Config) bool { return c.InCluster }).Name
+}

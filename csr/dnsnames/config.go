@@ -37,25 +37,29 @@ func Parse(c *Config) (s Settings, err error) {
 	if c == nil {
 		c = new(Config)
 	}
-	s.allow, err = parsePatterns("allow", c.Allow)
+	s.allow, err = parsePatterns("dnsNames.allow", c.Allow)
 	if err != nil {
 		return s, err
 	}
 	if c.Allow == nil {
 		s.allow = []pattern{"**"}
 	}
-	s.deny, err = parsePatterns("deny", c.Deny)
+	s.deny, err = parsePatterns("dnsNames.deny", c.Deny)
 	if err != nil {
 		return s, err
 	}
 	s.services = c.Services
-	// Validate the domain as the end of a Service's name.
-	s.clusterDomain, err = hostname.Parse("svc." + cmp.Or(c.ClusterDomain, "cluster.local"))
+	s.clusterDomain, err = ParseClusterDomain("dnsNames.clusterDomain", cmp.Or(c.ClusterDomain, "cluster.local"))
+	return s, err
+}
+
+// ParseClusterDomain validates the value of a config key as the end of a Service's name.
+func ParseClusterDomain(key, domain string) (string, error) {
+	name, err := hostname.Parse("svc." + domain)
 	if err != nil {
-		return s, fmt.Errorf("dnsNames.clusterDomain: %w", err)
+		return "", fmt.Errorf("%s: %w", key, err)
 	}
-	s.clusterDomain = strings.TrimPrefix(s.clusterDomain, "svc.")
-	return s, nil
+	return strings.TrimPrefix(name, "svc."), nil
 }
 
 // pattern is a lower-case name whose first label may be "*" or "**".
@@ -71,7 +75,7 @@ func parsePatterns(key string, texts []string) (all []pattern, _ error) {
 		}
 		_, err := hostname.Parse(sample)
 		if strings.Contains(sample, "*") || (err != nil && hostname.CheckCommonName(sample) != nil) {
-			return nil, fmt.Errorf("dnsNames.%s[%d]: %.80q is not a valid pattern; write it like db.example.org, "+
+			return nil, fmt.Errorf("%s[%d]: %.80q is not a valid pattern; write it like db.example.org, "+
 				"*.example.org or **.example.org", key, i, text)
 		}
 		all = append(all, pattern(p))

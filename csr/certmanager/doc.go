@@ -1,0 +1,2 @@
+// Package certmanager is the issuer for cert-manager's Certificates.
+package certmanager

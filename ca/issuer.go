@@ -337,6 +337,7 @@ func (i *Issuer) subject(c *lint.Contents, p *Profile, r *Request, spki []byte, 
 		IssuerNotAfter:  i.notAfter, IssuerPathLen: i.pathLen,
 		RequestedID: r.ID.String(), RequestedSPKI: spki, RequestedDNS: len(r.DNSNames), RequestedIPs: len(r.IPs),
 		RequestedFirstDNS: r.DNSIdentity, RequestedDNSNames: r.DNSNames, RequestedCommonName: i.commonName(p, r),
+		RequestedOnlyUsage: r.OnlyUsage,
 	}
 	if r.DNSIdentity != "" {
 		s.RequestedDNS++
@@ -377,7 +378,7 @@ func (i *Issuer) template(p *Profile, r *Request, kt KeyType, now time.Time) (*t
 		Serial: i.serial(), Algorithm: i.algorithm.ID, Issuer: i.name, Subject: tbs.Name(i.commonName(p, r)),
 		NotBefore: notBefore, NotAfter: notAfter, SPKI: spki, SKI: ski, AKI: i.ski,
 		KeyUsage: x509.KeyUsageDigitalSignature, URI: r.ID.String(), DNS: r.DNSNames, IPs: r.IPs,
-		FirstDNS: r.DNSIdentity,
+		FirstDNS: r.DNSIdentity, OnlyUsage: r.OnlyUsage,
 	}
 	if kt == RSA && p.keyEncipherment {
 		t.KeyUsage |= x509.KeyUsageKeyEncipherment

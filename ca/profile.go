@@ -65,6 +65,7 @@ type Profile struct {
 	keyEncipherment              bool
 	names                        bool      // DNS names and IPs may be asked for: only the server's own profile
 	workloadNames                bool      // DNS names and a common name may be asked for
+	oneUsage                     bool      // Request.OnlyUsage may be set
 	ca                           bool      // signing certificates: only the root and issuer profiles
 	required                     pki.Names // names that SelfCheck requires the issuer to permit
 	dnsIdentity                  string    // the sample of ForLinkerd; empty in other profiles
@@ -225,6 +226,10 @@ func (p *Profile) allows(r *Request, kt, svids KeyType) error {
 	}
 	if r.CommonName != "" && !p.workloadNames {
 		return fmt.Errorf("%w: profile %s does not issue a common name", ErrName, p.name)
+	}
+	oneUsage := r.OnlyUsage == x509.ExtKeyUsageServerAuth || r.OnlyUsage == x509.ExtKeyUsageClientAuth
+	if r.OnlyUsage != x509.ExtKeyUsageAny && !(oneUsage && p.oneUsage) {
+		return fmt.Errorf("%w: profile %s does not issue only the usage %v", ErrName, p.name, r.OnlyUsage)
 	}
 	names := p.names || (p.workloadNames && len(r.IPs) == 0)
 	if n := len(r.DNSNames) + len(r.IPs); (n > 0 && !names) || n > maxNames {
@@ -388,6 +393,10 @@ type Request struct {
 	DeriveName  bool         // an empty CommonName is derived from the path of ID
 	IPs         []netip.Addr // only under the server profile
 	CA          *CARequest   // set for signing certificates, under the root and issuer profiles
+
+	// OnlyUsage limits the certificate to x509.ExtKeyUsageServerAuth or x509.ExtKeyUsageClientAuth. Only a profile from
+	// ForSecrets allows it, because an SVID must have both.
+	OnlyUsage x509.ExtKeyUsage
 
 	Attestation *Attestation    // copied into the certificate; nil for none
 	Requester   audit.Requester // who asked, for the audit log

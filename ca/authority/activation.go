@@ -151,22 +151,48 @@ func (a *Activator) vetPrepared(id string) error {
 	if err := a.checkKeepsSigning(doc, next, now); err != nil {
 		return &pendingError{id, err}
 	}
+	if err := a.checkVerifiers(doc, next, now); err != nil {
+		return &pendingError{id, err}
+	}
+	return nil
+}
+
+// checkVerifiers returns why the consumers or the siblings are not ready for a prepared issuer, or nil.
+func (a *Activator) checkVerifiers(doc *document.Document, next *document.Authority, now time.Time) error {
 	var polled time.Time
 	if a.consumers != nil {
 		if err := a.consumers.VetIssuer(doc, next); err != nil {
-			return &pendingError{id, rejectedError{err}}
+			return rejectedError{err}
 		}
 		polled = a.consumers.PolledBy(doc, next)
 	}
 	if a.siblings != nil {
 		if err := a.siblings.CheckIssuer(next); err != nil {
-			return &pendingError{id, err}
+			return err
 		}
 	}
 	if now.Before(polled) {
-		return &pendingError{id, PollingError{polled}}
+		return PollingError{polled}
 	}
 	return nil
+}
+
+// distributed returns nil once a new issuer of Secrets may sign. It makes no exception for an issuer that is about to
+// expire, because the issuer of SVIDs can sign meanwhile.
+func (a *Activator) distributed(
+	ctx context.Context, doc *document.Document, next *document.Authority, now time.Time,
+) error {
+	cert, err := next.X509()
+	if err == nil {
+		err = a.announce(ctx)
+	}
+	if err != nil {
+		return err
+	}
+	if err := a.checkVerifiers(doc, next, now); err != nil {
+		return err
+	}
+	return a.awaitClusters(next.ID, cert, now)
 }
 
 // checkKeepsSigning returns an error if the active issuer signs the issuers of the downstream clusters, and the

@@ -50,6 +50,9 @@ type Config struct {
 	// Parented is set if a parent CA signs the issuers under external roots (package parent/renewal). Open then needs
 	// no issuer.
 	Parented bool
+	// Secrets is the result of Profile.ForSecrets if this server signs certificates in Secrets, and otherwise nil. It
+	// does not belong in Profiles, whose lifetimes bound what rotations wait for.
+	Secrets *ca.Profile
 	// Idle promises that the caller signs no SVID before it calls Manager.Serve; see replica.Config.
 	Idle bool
 }

@@ -46,6 +46,13 @@ func (g *Generator) lifetimes() lifetimes {
 func (g *Generator) newIssuer(
 	ctx context.Context, d *document.Document, root string,
 ) (*x509.Certificate, document.Key, error) {
+	return g.issuerLasting(ctx, d, root, cmp.Or(g.lifetimes().issuer, ca.DefaultIssuerTTL))
+}
+
+// issuerLasting is newIssuer with the given lifetime.
+func (g *Generator) issuerLasting(
+	ctx context.Context, d *document.Document, root string, ttl time.Duration,
+) (*x509.Certificate, document.Key, error) {
 	signer, rootKey, err := g.cache.Root(ctx, d, root)
 	if err != nil {
 		return nil, document.Key{}, err
@@ -59,7 +66,6 @@ func (g *Generator) newIssuer(
 	if err != nil {
 		return nil, document.Key{}, err
 	}
-	ttl := cmp.Or(g.lifetimes().issuer, ca.DefaultIssuerTTL)
 	issuer, err := signer.SignIssuer(ctx, key.Signer.Public(), ttl, audit.Requester{Method: "issuer renewal"})
 	return issuer, key, err
 }

@@ -18,6 +18,7 @@ type Manager struct {
 	*replica.Replica // the replica's copy of the document
 
 	Signing    *Signing          // the issuers that sign SVIDs
+	Secrets    *Secrets          // the issuers that sign certificates in Secrets
 	Downstream *DownstreamSigner // signs the issuers of other CAs
 	CRLs       *CRLs             // the signers and numbers of CRLs
 	Revoker    *Revoker          // stores revocations
@@ -34,6 +35,8 @@ type Manager struct {
 	Successors  *Successors  // creates the target of a rotation
 	Renewer     *Renewer     // replaces the active issuer outside a rotation
 	Activator   *Activator   // decides when a prepared issuer starts to sign
+
+	SecretRenewer *SecretRenewer // keeps the issuers of Secrets
 
 	config        Config
 	cache         *Issuers

@@ -88,6 +88,12 @@ func newManager(c Config, r *replica.Replica) *Manager {
 		config: c, replica: r, cache: cache, signing: a.Signing, files: a.Files, generator: a.Generator,
 		activator: a.Activator, deleter: a.deleter, results: a.results,
 	}
+	a.SecretRenewer = &SecretRenewer{
+		config: c, replica: r, cache: cache, activator: a.Activator, deleter: a.deleter,
+		maker:  &secretIssuerMaker{config: c, files: a.Files, generator: a.Generator, deleter: a.deleter},
+		failed: map[string]*failedAttempt{},
+	}
+	a.Secrets = &Secrets{config: c, replica: r, cache: cache, signing: a.Signing, renewer: a.SecretRenewer}
 	return a
 }
 

@@ -148,7 +148,9 @@ func (p *Pair) Allows(id trust.ID) error {
 // predecessor, because every client depends on them.
 func (p *Pair) As(id trust.ID) (*ca.Issuer, error) {
 	r := p.state.Rotation
-	moved := r != nil && r.Partial != nil && r.Phase == document.PhaseIssue && !id.Reserved() && r.Gives(id)
+	_, _, inSecret := ca.SecretOf(id)
+	ours := id.Reserved() && !inSecret
+	moved := r != nil && r.Partial != nil && r.Phase == document.PhaseIssue && !ours && r.Gives(id)
 	switch domain := id.Domain(); {
 	case domain == p.First.Domain() && !moved:
 		return p.First.Issuer, nil

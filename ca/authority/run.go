@@ -16,6 +16,7 @@ func (a *Manager) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	wg.Go(func() { a.reconcileLoop(ctx) })
+	wg.Go(func() { a.SecretRenewer.run(ctx) })
 	if a.config.Plugged != nil {
 		wg.Go(func() { a.Files.poll(ctx) })
 	}

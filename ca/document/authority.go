@@ -27,7 +27,8 @@ type Authority struct {
 	KeyRef      string         `json:"keyRef,omitempty"` // of a key in a key store; see keys.Store
 	Created     time.Time      `json:"created"`
 	Retired     *time.Time     `json:"retired,omitempty"` // when it stopped signing certificates
-	// Wanted marks a prepared issuer from an admin or parent CA. It signs once its CRL is distributed.
+	// Wanted marks a prepared issuer from an admin or parent CA, or a new issuer of Secrets. It signs once its CRL is
+	// distributed.
 	Wanted  bool       `json:"wanted,omitempty"`
 	CRL     []byte     `json:"crl,omitempty"`     // its last CRL, kept if its key may become unavailable
 	Root    string     `json:"root,omitempty"`    // ID of the root above an issuer; see RootID
@@ -52,6 +53,7 @@ const (
 	StatePrepared AuthorityState = "prepared" // trusted, but signs only CRLs
 	StateActive   AuthorityState = "active"   // signs, or is the active issuer's root
 	StateRetiring AuthorityState = "retiring" // trusted until its certificates have expired
+	StateSecrets  AuthorityState = "secrets"  // an issuer that signs only certificates in Secrets; see SecretIssuer
 )
 
 // Key is an authority's key as it is added to the document: a key store reference, or a key to seal. The zero Key is an

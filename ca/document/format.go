@@ -27,14 +27,17 @@ const FormatES384 = 15
 
 // checkFormat returns an error if the document has something that its Format does not allow.
 func (d *Document) checkFormat() error {
-	if d.Format >= FormatES384 {
-		return nil
+	needs := func(what string, format int) error {
+		return fmt.Errorf("%s needs state format %d, and the state has format %d; run `chancery state upgrade`",
+			what, format, d.Format)
 	}
+	signsSecrets := func(a Authority) bool { return a.State == StateSecrets }
 	for _, s := range d.Domains {
-		if slices.ContainsFunc(s.JWTKeys.Published(), isP384) {
-			return fmt.Errorf(
-				"an ES384 key needs state format %d, and the state has format %d; run `chancery state upgrade`",
-				FormatES384, d.Format)
+		switch {
+		case d.Format < FormatES384 && slices.ContainsFunc(s.JWTKeys.Published(), isP384):
+			return needs("an ES384 key", FormatES384)
+		case d.Format < FormatSecrets && slices.ContainsFunc(s.Authorities, signsSecrets):
+			return needs("an issuer of Secrets", FormatSecrets)
 		}
 	}
 	return nil

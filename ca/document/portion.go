@@ -6,11 +6,12 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/trust"
 )
 
-// Portion selects the identities that the successor serves in the phase issue: those in Namespaces, and Share percent
-// of all others by a hash of their paths.
+// Portion selects the identities that the successor serves in the phase issue: the workloads and Secrets in
+// Namespaces, and Share percent of all others by a hash of their paths.
 type Portion struct {
 	Namespaces []string `json:"namespaces,omitempty"`
 	Share      int      `json:"share"`
@@ -20,6 +21,9 @@ type Portion struct {
 // that has moved stays moved as the share grows.
 func (p Portion) Takes(id trust.ID) bool {
 	if namespace, _, ok := id.Workload(); ok && slices.Contains(p.Namespaces, namespace) {
+		return true
+	}
+	if namespace, _, ok := ca.SecretOf(id); ok && slices.Contains(p.Namespaces, namespace) {
 		return true
 	}
 	switch {

@@ -49,6 +49,7 @@ type Subject struct {
 	RequestedFirstDNS          string            // the DNS identity, which must be the first SAN; empty for none
 	RequestedDNSNames          []string          // the other DNS names; nil checks only their number
 	RequestedCommonName        string            // of a leaf, which has no other subject; empty for none
+	RequestedOnlyUsage         x509.ExtKeyUsage  // of a certificate in a Secret; zero for both usages of an SVID
 	Existing                   *x509.Certificate // the certificate that is cross-signed; otherwise nil
 }
 
@@ -115,9 +116,11 @@ var Lints = []Lint{
 		return nil
 	}},
 	{"leaf_ext_key_usage", "X509-SVID 4.4", func(s *Subject) error {
-		wrongUsages := !s.ServerAuth || !s.ClientAuth || s.OtherUsages > 0
+		server := s.RequestedOnlyUsage != x509.ExtKeyUsageClientAuth
+		client := s.RequestedOnlyUsage != x509.ExtKeyUsageServerAuth
+		wrongUsages := s.ServerAuth != server || s.ClientAuth != client || s.OtherUsages > 0
 		if !s.CA && wrongUsages {
-			return errors.New("serverAuth and clientAuth should be set, and nothing else")
+			return errors.New("serverAuth and clientAuth should be set, or the one that was requested, and nothing else")
 		}
 		return nil
 	}},

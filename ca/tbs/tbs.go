@@ -135,6 +135,7 @@ type Template struct {
 	SPKI                []byte // DER
 	SKI, AKI            []byte
 	KeyUsage            x509.KeyUsage
+	OnlyUsage           x509.ExtKeyUsage // serverAuth or clientAuth; by default, a leaf has both
 	CA                  bool
 	PathLen             int    // below 0: no bound
 	FirstDNS            string // a DNS name that precedes the URI; empty for none
@@ -172,8 +173,12 @@ func (t *Template) addExtensions(e *encoder) {
 	if !t.CA {
 		e.extension(OIDExtKeyUsage, false, func() {
 			e.sequence(func() {
-				e.oid(OIDServerAuth)
-				e.oid(OIDClientAuth)
+				if t.OnlyUsage != x509.ExtKeyUsageClientAuth {
+					e.oid(OIDServerAuth)
+				}
+				if t.OnlyUsage != x509.ExtKeyUsageServerAuth {
+					e.oid(OIDClientAuth)
+				}
 			})
 		})
 	}

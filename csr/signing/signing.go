@@ -3,7 +3,8 @@
 // before it is promised, an intent is logged before it is signed, and a certificate is recorded before it is delivered.
 //
 // The package authorizes nothing, and knows no wire format. A caller must count its call with evidence.Enter when it
-// chooses the issuer, and leave only after Sign has returned, so that rotations wait for the call.
+// chooses the issuer, and leave only after Sign has returned, so that rotations wait for the call. A certificate for a
+// Secret is the exception; see Order.InSecret.
 package signing
 
 import (
@@ -22,7 +23,10 @@ type Order struct {
 	ID        trust.ID
 	Issuer    *ca.Issuer // Sign replaces it if the certificate must be shortened
 	Template  Template
-	Recipient Recipient
+	Recipient Recipient // not used if InSecret is set
+	// InSecret marks a certificate for a Secret. Rotations follow those in package rotate/secrets, so the ledger does
+	// not learn of it, and its long lifetime lengthens no wait for lost consumers.
+	InSecret bool
 
 	Certificate *ca.Certificate
 	// Err is an error of the template or of package ca, or the Cause of a Withdrawal. A failed reservation matches
@@ -48,7 +52,10 @@ func (p Pipeline) Sign(ctx context.Context, orders iter.Seq[*Order], pacer Pacer
 	b := &batch{pacer: pacer}
 	for o := range orders {
 		// 1. Reserve the certificate's expiry with the other replicas.
-		o.Err = p.reserve(ctx, o)
+		o.Err = nil
+		if !o.InSecret {
+			o.Err = p.reserve(ctx, o)
+		}
 		// 2. Lint the certificate, as it will be signed.
 		if o.Err == nil {
 			o.Err = o.Template.AddTo(&b.drafts, o.Issuer)
@@ -71,8 +78,11 @@ func (p Pipeline) Sign(ctx context.Context, orders iter.Seq[*Order], pacer Pacer
 
 	// 5. Record who gets each certificate, before it is delivered.
 	for _, o := range b.orders {
-		if o.Err == nil {
-			p.Sampler.Offer(o.Certificate) // it verifies some certificates, as a peer would
+		if o.Err != nil {
+			continue
+		}
+		p.Sampler.Offer(o.Certificate) // it verifies some certificates, as a peer would
+		if !o.InSecret {
 			p.Agents.Issuances.Add(o.API, o.ID.String(), o.Certificate.NotAfter)
 			o.Recipient.Record(ctx, p.Agents.Ledger(), o.Certificate)
 		}

@@ -57,7 +57,7 @@ type BundleConfig struct {
 type MapsConfig struct {
 	// NamespaceSelector is a label selector, such as istio-injection=enabled. Default: all namespaces.
 	NamespaceSelector string `json:"namespaceSelector,omitempty"`
-	// Name is the ConfigMap with roots.pem and bundle.json (a SPIFFE bundle). Default chancery-roots.
+	// Name is the ConfigMap with roots.pem, its copy ca.crt, and bundle.json (a SPIFFE bundle). Default chancery-roots.
 	Name string `json:"name,omitempty"`
 	// Istio also publishes istio-ca-root-cert, and always selects istio-system and ambient namespaces.
 	Istio bool `json:"istio,omitempty"`

@@ -407,17 +407,13 @@ func (m *configMaps) reconcileMap(ctx context.Context, at objectKey, o *object) 
 	// An inherited object is taken over as if it were ours, without publishing.force.
 	inherited := o.unclaimed() || (leftByIstiod && other != "" && m.istio.inherits(at.name, o.data, *want))
 	force, err := o.contest.force(at.name, ownership{o.ours || inherited, other, o.former}, m.p.config.Force, now)
-	managers := []string{m.p.config.Manager}
-	if len(data) < len(o.data) { // a key stays until each of its managers omits it
-		managers = append(managers, o.former...)
+	var former []string
+	if len(data) < len(o.data) || (o.unclaimed() && o.data[caKey] != "") {
+		former = o.former // a key stays until each of its managers omits it
 	}
 	m.mu.Unlock()
-	for i := 0; i < len(managers) && err == nil; i++ {
-		err = m.p.apply(ctx, m.p.core, "configmaps", managers[i], applied{
-			APIVersion: "v1", Kind: "ConfigMap", Data: data,
-			Metadata: metadata{Namespace: at.namespace, Name: at.name,
-				Annotations: map[string]string{ByAnnotation: m.p.config.Manager}},
-		}, force)
+	if err == nil {
+		err = m.write(ctx, at, data, former, force)
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -440,6 +436,25 @@ func (m *configMaps) reconcileMap(ctx context.Context, at objectKey, o *object) 
 	}
 	m.failed(at, o, other, err)
 	return false
+}
+
+// write applies data under our field manager, and then under the former ones. Those give up caKey, which would
+// otherwise stay with its old roots after a rollback to a release that does not write it.
+func (m *configMaps) write(
+	ctx context.Context, at objectKey, data map[string]string, former []string, force bool,
+) error {
+	for _, manager := range append([]string{m.p.config.Manager}, former...) {
+		if err := m.p.apply(ctx, m.p.core, "configmaps", manager, applied{
+			APIVersion: "v1", Kind: "ConfigMap", Data: data,
+			Metadata: metadata{Namespace: at.namespace, Name: at.name,
+				Annotations: map[string]string{ByAnnotation: m.p.config.Manager}},
+		}, force); err != nil {
+			return err
+		}
+		data = maps.Clone(data)
+		delete(data, caKey)
+	}
+	return nil
 }
 
 // failed records a ConfigMap's error and schedules a retry. Caller holds mu.

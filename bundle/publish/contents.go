@@ -5,6 +5,8 @@ import (
 	"strings"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
+
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/spiffebundle"
 )
@@ -28,6 +30,20 @@ func ContentsOf(b *trust.Bundle, hint time.Duration) (Contents, error) {
 		return Contents{}, fmt.Errorf("writing the bundle of %s: %w", b.Domain(), err)
 	}
 	return Contents{Generation: b.Generation(), Roots: string(trust.EncodeCertificates(all...)), Bundle: string(text)}, nil
+}
+
+// caKey repeats roots.pem for readers that know only this name, such as the Gateway API's BackendTLSPolicy. Release
+// 0.9.0 does not write it, but applies under the same field manager. So the API server removes the key with that
+// release's first write, and the key is never older than roots.pem.
+const caKey = "ca.crt"
+
+// copyOfRoots returns the value of caKey. That is empty if the ConfigMap has no room for it, because the API server
+// would then refuse the other keys too.
+func (c Contents) copyOfRoots() string {
+	if 2*len(c.Roots)+len(c.Bundle)+len(c.Pin) > corev1.MaxSecretSize {
+		return ""
+	}
+	return c.Roots
 }
 
 // The two ClusterTrustBundles of a signer, which pods select by signer name and label. The canary gets new roots first,

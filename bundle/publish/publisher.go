@@ -63,7 +63,8 @@ func (p *Settings) Open(e Env) (*Publisher, error) {
 	if p.maps != nil {
 		c.ConfigMaps[p.maps.Name] = []Key{{Name: "roots.pem", Of: roots},
 			{Name: endorsement.PinFile("roots.pem"), Of: func(c Contents) string { return c.Pin }},
-			{Name: "bundle.json", Of: func(c Contents) string { return c.Bundle }}}
+			{Name: "bundle.json", Of: func(c Contents) string { return c.Bundle }},
+			{Name: caKey, Of: Contents.copyOfRoots}}
 		if p.maps.Istio {
 			c.ConfigMaps[IstioName] = []Key{{Name: istioRootsKey, Of: roots}}
 		}

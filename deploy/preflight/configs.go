@@ -67,6 +67,10 @@ func (v *Values) serverConfig() fields {
 		}, nil),
 		"jwt":      group(v.JWT.Enabled, fields{"discovery": discovery}, v.JWT.Config),
 		"dnsNames": group(v.DNSNames.Enabled, fields{"services": true}, v.DNSNames.Config),
+		"certManager": group(v.CertManager.Enabled, fields{
+			"enabled": true, "cluster": cmp.Or(v.CertManager.Cluster, local), "grants": v.CertManager.Grants,
+			"maxDuration": v.CertManager.MaxDuration, "quota": v.CertManager.Quota,
+		}, nil),
 		"linkerd": group(v.Linkerd.Enabled, fields{
 			"listen": only(v.Linkerd.Proxies, anyPort), "cluster": only(v.Linkerd.Proxies, ownIfSeveral),
 		}, v.Linkerd.Config),

@@ -32,6 +32,10 @@ func TestConfigVerdictMatchesTheChart(t *testing.T) {
 		{"server.config.profile.defaultTTL=48h", "defaultTTL"},
 		{"mesh.enabled=true,mesh.config.kuma.mode=enforce", "mesh.passthrough"},
 		{"mesh.enabled=true,mesh.config.kuma.mode=enforce,mesh.passthrough=true", ""},
+		{"certManager.enabled=true,certManager.quota=2000,certManager.maxDuration=720h," +
+			"certManager.grants[0].namespace=a,certManager.grants[0].names={*.example.org}", ""},
+		{"certManager.enabled=true,certManager.maxDuration=2161h", "certManager.maxDuration"},
+		{"certManager.enabled=true,certManager.cluster=west", "certManager.cluster"},
 		{"agent.config.logLevel=debug", "logLevel"},
 		{"jwt.enabled=true,jwt.config.ttl=soon", "jwt.ttl"},
 	} {

@@ -53,6 +53,8 @@ func (i *Install) plan() *dependents.Plan {
 	if v.Server.Enabled {
 		p.Target.Server = v.serverConfig()
 		p.Target.External = v.Server.ExternalService.Type != ""
+	} else {
+		p.Target.Certificates = v.issuesCertificates()
 	}
 	if v.Agent.Enabled {
 		p.Target.Agent = &dependents.Agent{

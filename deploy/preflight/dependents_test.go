@@ -21,13 +21,17 @@ func featuresOf(t *testing.T, set string) []string {
 
 const everything = "mesh.enabled=true,mesh.passthrough=false,linkerd.enabled=true,jwt.enabled=true," +
 	"dnsNames.enabled=true,istio.enabled=true,spire.csiDriver=true,spire.socketNames=true," +
-	"spire.clusterSPIFFEIDs.enabled=true"
+	"spire.clusterSPIFFEIDs.enabled=true,certManager.enabled=true"
 
 func TestPlanMatchesTheChart(t *testing.T) {
 	for _, set := range []string{
 		"",
 		"naming.enabled=false,policy.enabled=false,agent.enabled=false",
 		"server.enabled=false,remoteServers.addresses={a:1},remoteServers.injectionURL=https://a:2,mesh.enabled=true",
+		"server.enabled=false,remoteServers.addresses={a:1},certManager.enabled=true",
+		"certManager.enabled=true,certManager.cluster=west,remoteClusters[0].name=west,remoteClusters[0].issuer=a," +
+			"remoteClusters[0].kubeconfigSecret=a",
+		"server.config.certManager.enabled=true",
 		everything + ",policy.rootNamespace=root,agent.brokers={a/b},cluster.nodeAgents={c/d}," +
 			"istio.ztunnelNamespace=z," +
 			"jwt.config.issuer=https://a,mesh.config.kuma.mode=enforce,linkerd.config.defaultPolicy=deny," +

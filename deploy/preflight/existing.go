@@ -94,6 +94,9 @@ func (v *Values) crds() map[string][]string {
 	if v.SPIRE.ClusterSPIFFEIDs.InstallCRD {
 		add("spire.clusterSPIFFEIDs.installCRD", "spire.spiffe.io", "clusterspiffeids")
 	}
+	if v.issuesCertificates() {
+		add("certManager.enabled", "chancery.dev", "clusterissuers")
+	}
 	if v.Kuma.InstallCRDs {
 		add("kuma.installCRDs", "kuma.io", "externalservices", "trafficpermissions", "meshtrafficpermissions")
 	}

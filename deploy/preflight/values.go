@@ -73,6 +73,12 @@ type Values struct {
 		Enabled bool
 		Config  fields
 	}
+	CertManager struct {
+		Enabled              bool
+		Cluster, MaxDuration string
+		Quota                int
+		Grants               []any
+	}
 	Linkerd struct {
 		Enabled, InstallCRDs, Proxies bool
 		Config                        fields
@@ -109,6 +115,14 @@ func (v *Values) secrets() [][2]string {
 
 // injects reports whether the chart has the webhook that injects proxies.
 func (v *Values) injects() bool { return v.Mesh.Enabled && v.Mesh.Injection.Enabled }
+
+// issuesCertificates reports whether the chart has the objects of the issuer for cert-manager. It repeats the chart's
+// template chancery.certManager.
+func (v *Values) issuesCertificates() bool {
+	group, _ := v.serverConfig()["certManager"].(fields)
+	cluster, _ := group["cluster"].(string)
+	return group["enabled"] == true && (cluster == "" || cluster == v.Cluster.Name)
+}
 
 // validates reports whether the chart has the policy webhook. It repeats the chart's template chancery.webhook.
 func (v *Values) validates() bool {
@@ -149,6 +163,7 @@ admin: {enabled: true}
 naming: {enabled: true}
 jwt: {config: {}}
 dnsNames: {config: {}}
+certManager: {grants: []}
 linkerd: {proxies: true, config: {}}
 mesh: {passthrough: auto, config: {}, injection: {enabled: true, capture: node}}
 policy: {enabled: true, webhook: auto}

@@ -67,6 +67,7 @@ func TestPermissionsMatchTheChart(t *testing.T) {
 	for _, set := range []string{
 		"",
 		"mesh.enabled=true,mesh.installCRDs=true",
+		"certManager.enabled=true",
 		"server.enabled=false,remoteServers.addresses={ca.example:8443}",
 		"agent.enabled=false,server.priorityClassName=,networkPolicy.enabled=false,policy.webhook=true",
 	} {
@@ -131,7 +132,7 @@ func TestValuesThatHelmRejects(t *testing.T) {
 
 func TestCRDsMatchTheChart(t *testing.T) {
 	const all = "mesh.enabled=true,mesh.installCRDs=true,kuma.installCRDs=true," +
-		"linkerd.enabled=true,linkerd.installCRDs=true"
+		"linkerd.enabled=true,linkerd.installCRDs=true,certManager.enabled=true"
 	out, err := render(t, all)
 	if err != nil {
 		t.Fatal(err)

@@ -80,17 +80,20 @@ func (c cluster) installed(ctx context.Context, agentNamespace string) (r Releas
 			r.Agent.Config = config(agentNamespace, agentName, "agent.yaml")
 		}
 	}
+	if r.Server == nil && err == nil {
+		r.Certificates, err = c.hasCertificatesRole(ctx)
+	}
 	return r, version, err
 }
 
-// each visits the objects of a core resource in all namespaces, and keeps only one page of them in memory.
-func each[T any](ctx context.Context, c cluster, resource, selector string, visit func(*T)) error {
+// each visits the objects at a resource's path in all namespaces, and keeps only one page of them in memory.
+func each[T any](ctx context.Context, c cluster, path, selector string, visit func(*T)) error {
 	for next := ""; ; {
 		var page struct {
 			Metadata metav1.ListMeta
 			Items    []T
 		}
-		request := c.client.Get().AbsPath("/api/v1", resource).
+		request := c.client.Get().AbsPath(path).
 			Param("limit", "250").Param("continue", next).Param("labelSelector", selector)
 		if err := read(ctx, request, &page); err != nil {
 			return err
@@ -108,7 +111,7 @@ func each[T any](ctx context.Context, c cluster, resource, selector string, visi
 // pods visits the pods that have not finished. A terminating pod counts, because only the CSI driver can unmount its
 // volume.
 func (c cluster) pods(ctx context.Context, selector string, visit func(*pod)) error {
-	return each(ctx, c, "pods", selector, func(p *corev1.Pod) {
+	return each(ctx, c, "/api/v1/pods", selector, func(p *corev1.Pod) {
 		if p.Status.Phase != corev1.PodSucceeded && p.Status.Phase != corev1.PodFailed {
 			visit(&pod{p, c.namespace})
 		}
@@ -119,7 +122,7 @@ func (c cluster) pods(ctx context.Context, selector string, visit func(*pod)) er
 func (c cluster) abandonedNodes(ctx context.Context, target *Agent) (map[string]bool, error) {
 	excluded := map[string]bool{}
 	abandoned := map[string]bool{}
-	err := each(ctx, c, "nodes", "", func(n *corev1.Node) {
+	err := each(ctx, c, "/api/v1/nodes", "", func(n *corev1.Node) {
 		if !target.runsOn(n) {
 			excluded[n.Name] = true
 		}

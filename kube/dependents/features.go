@@ -21,8 +21,8 @@ type feature struct {
 	values string // the chart values that turn it on
 	// in returns the instances that a release has. A plain switch has one, which is empty.
 	in func(*Release) []string
-	// usedBy reports whether a pod uses an instance. It is nil if the feature's users are outside the cluster. The
-	// feature then always counts as in use.
+	// usedBy reports whether a pod uses an instance. It is nil if the feature's users are Certificates, or are
+	// outside the cluster. In the second case, the feature always counts as in use.
 	usedBy func(p *pod, instance string) bool
 	// evident is set if a pod's spec proves the use. Otherwise the pod only has the means.
 	evident bool
@@ -84,6 +84,9 @@ var features = []feature{
 	{"the node agent", "cluster.nodeAgents, istio.enabled", nodeAgents, (*pod).runsAs, false},
 	{"the broker", "agent.brokers", brokers, (*pod).runsAs, false},
 
+	{certificatesFeature, "certManager.enabled", when((*Release).issuesCertificates), nil, true},
+
+	{"the issuer for cert-manager in cluster", "certManager.cluster", remoteCertificates, nil, false},
 	{"cluster", "remoteClusters", remoteClusters, nil, false},
 	{"the Service chancery-external", "server.externalService.type",
 		when(func(r *Release) bool { return r.External }), nil, false},

@@ -29,6 +29,8 @@ type Removal struct {
 	feature  feature
 	instance string
 	pods     Pods
+	// certificates are the users of certificatesFeature.
+	certificates dataplane.Group
 }
 
 // String names the feature, its values and its users.
@@ -36,12 +38,29 @@ func (r Removal) String() string {
 	users := "available to " + r.pods.String()
 	if r.isOfOutdatedProxies() { // some may be on machines
 		users = "used by " + text.Sample(r.pods.Examples, r.pods.Workloads)
+	} else if r.isOfCertificates() {
+		count := r.certificates.Workloads
+		users = "used by " + text.Count(count, "Certificate") + ": " + text.Sample(r.certificates.Examples, count)
 	} else if r.feature.usedBy == nil {
 		users = "whose users cannot be seen from this cluster"
 	} else if r.feature.evident {
 		users = "used by " + r.pods.String()
 	}
 	return fmt.Sprintf("%s (%s), %s", r.feature.title(r.instance), r.feature.values, users)
+}
+
+// Remedy says how to keep a removal from affecting anyone, if the general advice to keep the installed values or to
+// move the pods does not fit. Backticks mark the text to copy.
+func (r Removal) Remedy() string {
+	switch {
+	case r.isOfCertificates():
+		return "keep certManager.enabled, or give those Certificates another issuer first " +
+			"(docs/identities/secrets.md#turn-the-issuer-off)"
+	case r.isOfOutdatedProxies():
+		return "restart those proxies with Envoy 1.40 or later first, for injected pods after setting " +
+			"`mesh.injection.proxyImage` in the chart that is installed"
+	}
+	return ""
 }
 
 // Impact is what a plan would take from its users.
@@ -92,6 +111,11 @@ func Assess(ctx context.Context, client rest.Interface, plan *Plan, upgrade *Upg
 			return nil, err
 		}
 	}
+	if i := slices.IndexFunc(removed, Removal.isOfCertificates); i >= 0 {
+		if removed[i].certificates, err = c.certificates(ctx); err != nil {
+			return nil, err
+		}
+	}
 	removed = inUse(removed)
 	if slices.ContainsFunc(removed, Removal.isOfOutdatedProxies) {
 		tokenInput += "\n" + outdatedProxies.name
@@ -115,7 +139,9 @@ func countUser(all []Removal, p *pod, onlyFirst bool) {
 	}
 }
 
-// inUse drops the removals that are known to affect no pod.
+// inUse drops the removals that are known to affect no pod and no Certificate.
 func inUse(all []Removal) []Removal {
-	return slices.DeleteFunc(all, func(r Removal) bool { return r.feature.usedBy != nil && r.pods.Workloads == 0 })
+	return slices.DeleteFunc(all, func(r Removal) bool {
+		return (r.feature.usedBy != nil || r.isOfCertificates()) && r.pods.Workloads+r.certificates.Workloads == 0
+	})
 }

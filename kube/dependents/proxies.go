@@ -70,13 +70,3 @@ func (p *pod) hasOldEnvoyImage(string) bool {
 }
 
 func (r Removal) isOfOutdatedProxies() bool { return r.feature.name == outdatedProxies.name }
-
-// Remedy says how to keep a removal from affecting anyone, if the installed values would not do that. Backticks mark
-// the text to copy.
-func (r Removal) Remedy() string {
-	if !r.isOfOutdatedProxies() {
-		return ""
-	}
-	return "restart those proxies with Envoy 1.40 or later first, for injected pods after setting " +
-		"`mesh.injection.proxyImage` in the chart that is installed"
-}

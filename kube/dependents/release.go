@@ -1,4 +1,4 @@
-// Package dependents finds the running pods that depend on the features of a Helm release.
+// Package dependents finds the running pods and the Certificates that depend on the features of a Helm release.
 //
 // The chart's hooks use it to refuse an upgrade, rollback or uninstall, and `preflight` to warn of one. It only
 // reads the cluster.
@@ -26,6 +26,8 @@ type Release struct {
 	Agent    *Agent         `json:"agent"`    // nil without agents
 	Injects  bool           `json:"injects"`  // it has the injection webhook
 	External bool           `json:"external"` // it has the Service chancery-external
+	// Certificates is set if a release without servers lets remote ones issue this cluster's Certificates.
+	Certificates bool `json:"certificates,omitempty"`
 }
 
 // Agent describes the agents' DaemonSet.

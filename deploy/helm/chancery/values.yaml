@@ -118,6 +118,22 @@ dnsNames:
   # Keys of the group `dnsNames` (docs/reference/config.md), such as allow.
   config: {}
 
+# An issuer for cert-manager, for certificates in Secrets (docs/identities/secrets.md). cert-manager may be installed
+# before or after. A CA that an earlier release created also needs stateFormat=15, which ends the rollback.
+certManager:
+  enabled: false
+  # The longest lifetime of a certificate. Empty: 2160h, which is also the limit.
+  maxDuration: ""
+  # How many Certificates a namespace may have. 0: 200.
+  quota: 0
+  # DNS names that a namespace may have besides its own, such as {namespace: ingress, names: ["*.example.org"]}.
+  grants: []
+  # The cluster whose Certificates are issued. Empty: this one. One of remoteClusters needs certManager.enabled too.
+  cluster: ""
+  # The service accounts, as NAMESPACE/NAME, that may approve requests. Empty: every service account that may already
+  # update the status of CertificateRequests, such as cert-manager's in any namespace.
+  approvers: []
+
 # The service registry, from which agents configure Envoy proxies (docs/traffic/proxy.md#how-the-proxy-finds-services).
 mesh:
   enabled: false

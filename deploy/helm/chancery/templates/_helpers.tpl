@@ -43,6 +43,14 @@ terminationMessagePolicy: FallbackToLogsOnError
 {{- if and $mesh.enabled (dig "injection" "enabled" true $mesh) }}true{{ end }}
 {{- end }}
 
+{{/* "true" if servers, here or in another cluster, issue this cluster's Certificates. */}}
+{{- define "chancery.certManager" -}}
+{{- $group := (include "chancery.serverConfig" . | fromYaml).certManager }}
+{{- if ($group).enabled }}
+{{- if eq ($group.cluster | default .Values.cluster.name) .Values.cluster.name }}true{{ end }}
+{{- end }}
+{{- end }}
+
 {{- define "chancery.admin" -}}
 {{- if and (dig "enabled" true (.Values.admin | default dict)) (include "chancery.servers" .) }}true{{ end }}
 {{- end }}
@@ -200,6 +208,17 @@ jwt: {{ toJson $jwt }}
 {{- if (.Values.dnsNames).enabled }}
 {{- $names := dict "services" true "clusterDomain" .Values.clusterDomain }}
 dnsNames: {{ mergeOverwrite $names (.Values.dnsNames.config | default dict) | toJson }}
+{{- end }}
+{{- if (.Values.certManager).enabled }}
+certManager:
+  enabled: true
+  cluster: {{ .Values.certManager.cluster | default .Values.cluster.name | quote }}
+  clusterDomain: {{ .Values.clusterDomain | quote }}
+  {{- range $key, $value := pick .Values.certManager "maxDuration" "quota" "grants" }}
+  {{- with $value }}
+  {{ $key }}: {{ toJson . }}
+  {{- end }}
+  {{- end }}
 {{- end }}
 {{- if (.Values.mesh).enabled }}
 mesh: {{ mergeOverwrite (include "chancery.meshConfig" . | fromYaml) (.Values.mesh.config | default dict) | toJson }}

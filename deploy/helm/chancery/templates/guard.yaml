@@ -11,6 +11,8 @@ same for an upgrade. They also refuse a config that cannot start, and a rollback
 {{- $config := include "chancery.serverConfig" . | fromYaml }}
 {{- $_ := set $target "server" $config }}
 {{- $_ = set $target "external" (not (empty (.Values.server.externalService).type)) }}
+{{- else if include "chancery.certManager" . }}
+{{- $_ := set $target "certificates" true }}
 {{- end }}
 {{- if .Values.agent.enabled }}
 {{- $affinity := include "chancery.agentAffinity" . | fromYaml }}

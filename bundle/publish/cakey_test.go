@@ -11,6 +11,7 @@ import (
 )
 
 func withCAKey(w *writerFixture, c *WriterConfig) {
+	c.Signer = ""
 	c.ConfigMaps[w.names[1]] = append(c.ConfigMaps[w.names[1]], Key{caKey, Contents.copyOfRoots})
 }
 
@@ -63,7 +64,7 @@ func TestCAKeyIsNeverStale(t *testing.T) {
 func TestCAKeyYieldsToTheSizeLimit(t *testing.T) {
 	t.Parallel()
 	roots := []*x509.Certificate{newRoot("one")}
-	w := newWriterFixture(t, server(t), roots, withCAKey, func(_ *writerFixture, c *WriterConfig) { c.Signer = "" })
+	w := newWriterFixture(t, server(t), roots, withCAKey)
 	ns := w.namespace(true)
 	w.has(ns, w.names[1], caKey, pemOf(roots...))
 	large := slices.Clone(roots)

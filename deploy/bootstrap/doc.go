@@ -28,6 +28,9 @@
 // pod with an identity counts as their user. Pending and terminating pods count. Finished pods do not, and neither does
 // a workload that has no pod at the moment.
 //
+// The users of the issuer for cert-manager are the Certificates that name it. The right to list them belongs to the
+// installed release, because the release that replaces it knows nothing of the feature.
+//
 // The Job cannot see who uses a remote cluster, the Service chancery-external, machines, OIDC discovery, the CSR signer
 // or the bundle endpoint. It therefore always refuses to remove them.
 //
@@ -42,6 +45,8 @@
 //
 // It also refuses a CA whose roots have all expired, unless a parent, plugged-in files or rotation.replace may bring a
 // new one. A restore of such a CA only warns. Its uninstall is never refused, because no feature works.
+//
+// It refuses certManager.enabled on a CA with an earlier format, unless the values also raise that.
 //
 // For a rollback, Helm runs the Job of the target revision. That Job also fails if its release cannot read the state's
 // format.

@@ -48,7 +48,7 @@ func Guard(
 	}
 	impact, err := dependents.Assess(ctx, k.core, plan, upgrade)
 	if err != nil {
-		return fmt.Errorf("finding the pods that the %s affects: %w", command, err)
+		return fmt.Errorf("finding the workloads that the %s affects: %w", command, err)
 	}
 	if command == "rollback" && plan.Target.Server != nil && plan.StateNamespace != "" {
 		state := kubestore.Config{Kubeconfig: kubeconfig, InCluster: kubeconfig == "", Namespace: plan.StateNamespace}

@@ -23,6 +23,12 @@ func (s *Server) assemble(byName map[string]csr.ClusterConfig) (err error) {
 	if err := s.assembleDistribution(byName); err != nil {
 		return err
 	}
+	if state.settings.certManager != nil {
+		s.certificates, err = openCertificates(state, s.clusters)
+		if err != nil {
+			return err
+		}
+	}
 	d := s.distributor
 	migration := s.assembleRotation()
 	s.jwt = openJWT(state, d)

@@ -35,6 +35,9 @@ func (s *Server) components() []Component {
 	if s.signer != nil {
 		all = append(all, s.signer.Run)
 	}
+	if s.certificates != nil {
+		all = append(all, s.certificates.Run)
+	}
 	if s.naming != nil {
 		all = append(all, s.naming.Run)
 	}

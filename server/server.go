@@ -23,6 +23,7 @@ import (
 	"github.com/chancery-project/chancery/health"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/task"
+	"github.com/chancery-project/chancery/kube/certmanager"
 	"github.com/chancery-project/chancery/kube/events"
 	"github.com/chancery-project/chancery/machine"
 	"github.com/chancery-project/chancery/machine/registrations"
@@ -60,6 +61,7 @@ type Server struct {
 	clusters      []*clusters.Cluster
 	naming        *namingserver.Controller // nil if not configured
 	events        []*events.Recorder       // one for each cluster with API server access
+	certificates  *certmanager.Watch       // cert-manager's Certificates; nil if not configured
 	distributor   *distribute.Distributor
 	publisher     *publish.Publisher  // publishes roots to Kubernetes; nil if not configured
 	rotation      *controller.Manager // runs the rotations

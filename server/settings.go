@@ -144,10 +144,14 @@ func (s *Settings) tokenTTL() time.Duration {
 func (s *Settings) authorityConfig(
 	st store.Store, sealer *keys.Sealer, log *audit.Log, logger *slog.Logger,
 ) authority.Config {
-	return authority.Config{
+	c := authority.Config{
 		Domain: s.Storage.domain, Store: st, Sealer: sealer, Log: log, Logger: logger,
 		Replica: s.Storage.store.Replica(), MarkFile: s.Storage.store.MarkFile(), Plugged: pluggedIn(s.Issuer),
 		KeyType: s.Sources.keys.Type(), IssuerKeyType: s.Sources.keys.IssuerType(),
 		RootTTL: s.lifetimes.Root, IssuerTTL: s.lifetimes.Issuer, Profiles: s.Profiles(),
 	}
+	if s.certManager != nil {
+		c.Secrets = s.profile.ForSecrets(s.certManager.MaxDuration)
+	}
+	return c
 }

@@ -54,8 +54,11 @@ type Certificate struct {
 	// Content says what its Secret holds. Secret is set if that is Issued.
 	Content Content
 	Secret  *Secret
+	// Next is what its Secret is about to hold: the next request is signed, and cert-manager has not stored it yet.
+	Next *Secret
 
-	version string // its resourceVersion
+	version    string // its resourceVersion
+	generation int64
 }
 
 // Key returns NAMESPACE/NAME.

@@ -9,6 +9,7 @@ import (
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/csr"
+	"github.com/chancery-project/chancery/csr/certmanager"
 	"github.com/chancery-project/chancery/csr/clusters"
 	"github.com/chancery-project/chancery/csr/signer"
 	"github.com/chancery-project/chancery/fleet"
@@ -35,16 +36,22 @@ func (s *Server) assembleIssuance(byName map[string]csr.ClusterConfig) (more []*
 	if err != nil {
 		return nil, err
 	}
+	signers := signer.Env{
+		Domain: state.domain, Authority: leadingSigner{state.authority.Signing, state.authority.IsLeader},
+		Profile: c.profile, Clusters: byName, Log: state.log,
+		Sampler: s.sampler, Agents: d.Agents(), Revocations: d, Logger: state.logger, Metrics: state.registry,
+		DerivesNames: state.derivesNames, PodWatch: clusters.PodWatches(s.clusters),
+	}
 	if c.signing != nil {
-		s.signer, err = c.signing.Open(signer.Env{
-			Domain: state.domain, Authority: leadingSigner{state.authority.Signing, state.authority.IsLeader},
-			Profile: c.profile, Clusters: byName, Log: state.log,
-			Sampler: s.sampler, Agents: d.Agents(), Revocations: d, Logger: state.logger, Metrics: state.registry,
-			DerivesNames: state.derivesNames, PodWatch: clusters.PodWatches(s.clusters),
-		})
+		s.signer, err = c.signing.Open(signers)
 		if err != nil {
 			return nil, c.configError(err)
 		}
+	}
+	if c.certManager != nil {
+		s.certIssuer = c.certManager.Open(certmanager.Env{
+			Env: signers, Secrets: state.authority.Secrets, Watch: s.certificates, Names: s.names,
+		})
 	}
 	// Picks up new roots, and replaces at once a certificate that expired while there was no issuer.
 	state.authority.Signing.OnUse(state.certificate.Renew)

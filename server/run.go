@@ -36,7 +36,7 @@ func (s *Server) components() []Component {
 		all = append(all, s.signer.Run)
 	}
 	if s.certificates != nil {
-		all = append(all, s.certificates.Run)
+		all = append(all, s.certificates.Run, s.certIssuer.Run)
 	}
 	if s.naming != nil {
 		all = append(all, s.naming.Run)

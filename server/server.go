@@ -16,6 +16,7 @@ import (
 	"github.com/chancery-project/chancery/bundle/publish"
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/csr"
+	certissuer "github.com/chancery-project/chancery/csr/certmanager"
 	"github.com/chancery-project/chancery/csr/clusters"
 	"github.com/chancery-project/chancery/csr/dnsnames"
 	"github.com/chancery-project/chancery/csr/signer"
@@ -86,10 +87,11 @@ type Server struct {
 	inspection    *inspection.Service
 
 	// Opened by assembleIssuance.
-	sampler  *ca.Sampler
-	requests *csr.Metrics
-	issuer   *csr.Service    // the issuance API
-	signer   *signer.Service // signs Kubernetes requests; nil if not configured
+	sampler    *ca.Sampler
+	requests   *csr.Metrics
+	issuer     *csr.Service       // the issuance API
+	signer     *signer.Service    // signs Kubernetes requests; nil if not configured
+	certIssuer *certissuer.Issuer // signs cert-manager's requests; nil if not configured
 
 	// Opened by assembleAdmin.
 	relay        *remote.Relay // calls between replicas

@@ -26,7 +26,7 @@ type cluster struct {
 
 	Cluster
 	apiServer     string        // its host
-	calledWatches []*kube.Watch // one for each of calledKinds
+	calledWatches []*kube.Watch // one for each of kube.CallerKinds
 	serviceWatch  *kube.Watch   // nil unless pods get names
 	pods          *podwatch.Follower
 	changed       func()      // signals that the names of pods may have changed
@@ -51,7 +51,7 @@ func newCluster(config Cluster, services bool, changed func(), logger *slog.Logg
 			Replace: func(list []runtime.Object) { update(list, false, true) },
 		})
 	}
-	for _, k := range calledKinds {
+	for _, k := range kube.CallerKinds {
 		c.calledWatches = append(c.calledWatches, watch(k, func(objects []runtime.Object, deleted, all bool) {
 			c.updateCalled(k.Kind, objects, deleted, all)
 		}))
@@ -140,7 +140,7 @@ func (c *cluster) updateCalled(kind string, objects []runtime.Object, deleted, a
 	for _, item := range objects {
 		o := item.(*object)
 		old := c.called[kind][o.Name]
-		if hosts := o.hosts(); deleted || hosts == nil {
+		if hosts := o.hosts; deleted || hosts == nil {
 			delete(c.called[kind], o.Name)
 		} else {
 			c.called[kind][o.Name] = hosts

@@ -7,12 +7,18 @@
 //
 // # Names of pods and registrations
 //
-// The server never takes names from a CSR. A pod gets the names of its Services, oldest first. Shorter forms than
-// `NAME.NAMESPACE.svc` are not issued, because they are ambiguous. A chosen common name has ASCII letters, digits, `_`,
-// `.`, `@`, `-` and spaces. Some clients treat a common name as a host name, so `allow` and `deny` apply to it too.
+// The server never takes an SVID's names from a CSR. A pod gets the names of its Services, oldest first. Shorter forms
+// than `NAME.NAMESPACE.svc` are not issued, because they are ambiguous. A chosen common name has ASCII letters, digits,
+// `_`, `.`, `@`, `-` and spaces. Some clients treat a common name as a host name, so `allow` and `deny` apply to it
+// too.
 //
 // libpq checks a DNS name with `sslmode=verify-full`. OpenBao checks common names with a `cert` role that has
 // `allowed_common_names`, and needs `bundle.pem` written to that role at each reload.
+//
+// # Names of Certificates
+//
+// A cert-manager Certificate chooses its names, and only its namespace identifies it; see [Tenant]. The names of a
+// namespace's webhooks, which no SVID gets, are released to the Certificates of that namespace.
 //
 // # Derived common names
 //

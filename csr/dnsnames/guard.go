@@ -16,6 +16,7 @@ import (
 
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/notify"
 	"github.com/chancery-project/chancery/kube/podwatch"
 )
@@ -50,6 +51,7 @@ type Cluster struct {
 type Guard struct {
 	settings         Settings
 	serverNames      reserved // the names of the servers, and Env.Others
+	apiServers       reserved // their hosts
 	historyErr       error    // why the servers' former names cannot be read; no name is issued then
 	clusters         []*cluster
 	withoutAPIServer string // a cluster without API server access, if any
@@ -61,7 +63,7 @@ type Guard struct {
 
 // Open returns a guard. Call it before the pod watches run.
 func (s Settings) Open(env Env) (*Guard, error) {
-	g := &Guard{settings: s, serverNames: reserved{}, needed: make(chan struct{})}
+	g := &Guard{settings: s, serverNames: reserved{}, apiServers: reserved{}, needed: make(chan struct{})}
 	g.need = sync.OnceFunc(func() { close(g.needed) })
 	if s.configured {
 		g.need()
@@ -86,6 +88,7 @@ func (s Settings) Open(env Env) (*Guard, error) {
 		if len(env.Clusters) > 1 {
 			watched.restore(env.HistoryFile+"."+url.PathEscape(c.Name), env.Logger)
 		}
+		g.apiServers.add(watched.apiServer, "the API server of cluster "+c.Name)
 		g.clusters = append(g.clusters, watched)
 	}
 	if err := s.CheckClusters(g.withoutAPIServer == "" && len(g.clusters) > 0); err != nil {
@@ -126,6 +129,11 @@ func (g *Guard) Await(ctx context.Context) {
 	for ctx.Err() == nil && slices.ContainsFunc(g.clusters, (*cluster).starting) {
 		time.Sleep(20 * time.Millisecond)
 	}
+}
+
+// cluster returns the watched cluster with a name, or nil.
+func (g *Guard) cluster(name string) *cluster {
+	return collect.Find(g.clusters, func(c *cluster) bool { return c.Name == name })
 }
 
 // Check returns a denial unless a workload may have these names now. commonName may be empty. A name that is known to
@@ -169,24 +177,37 @@ func unavailable(err error) *csr.Denial {
 
 // refuses applies all rules to a normalized name.
 func (g *Guard) refuses(name string) *csr.Denial {
-	owner := cmp.Or(g.serverNames.owner(name), builtIn(name))
+	owner := cmp.Or(g.serverNames.owner(name), builtIn(name), g.calledBy(name))
+	if owner == "" && g.withoutAPIServer != "" && isServiceName(name) {
+		return deny(csr.ReasonNameReserved, name,
+			"may name a webhook in cluster "+g.withoutAPIServer+", which the server cannot read")
+	}
+	return g.refusesFor(owner, name)
+}
+
+// calledBy returns the API server that has a name, or the object because of which it calls that name, or "".
+func (g *Guard) calledBy(name string) (owner string) {
 	for _, c := range g.clusters {
 		owner = cmp.Or(owner, c.owner(name))
 	}
-	deny := func(reason, why string) *csr.Denial {
-		return &csr.Denial{Code: codes.PermissionDenied, Reason: reason, Detail: fmt.Sprintf("%q %s", name, why)}
-	}
+	return owner
+}
+
+// refusesFor denies a name if it is reserved for an owner, or if the config excludes it.
+func (g *Guard) refusesFor(owner, name string) *csr.Denial {
 	switch {
 	case owner != "" && strings.HasPrefix(name, "*."):
-		return deny(csr.ReasonNameReserved, "covers a name that is reserved for "+owner)
+		return deny(csr.ReasonNameReserved, name, "covers a name that is reserved for "+owner)
 	case owner != "":
-		return deny(csr.ReasonNameReserved, "is reserved for "+owner)
-	case g.withoutAPIServer != "" && isServiceName(name):
-		return deny(csr.ReasonNameReserved, "may name a webhook in cluster "+g.withoutAPIServer+", which the server cannot read")
+		return deny(csr.ReasonNameReserved, name, "is reserved for "+owner)
 	case g.settings.denies(name):
-		return deny(csr.ReasonNameReserved, "is reserved by dnsNames.deny in the server's config")
+		return deny(csr.ReasonNameReserved, name, "is reserved by dnsNames.deny in the server's config")
 	case !g.settings.allows(name):
-		return deny(csr.ReasonNameNotAllowed, "matches no pattern of dnsNames.allow in the server's config")
+		return deny(csr.ReasonNameNotAllowed, name, "matches no pattern of dnsNames.allow in the server's config")
 	}
 	return nil
+}
+
+func deny(reason, name, why string) *csr.Denial {
+	return &csr.Denial{Code: codes.PermissionDenied, Reason: reason, Detail: fmt.Sprintf("%q %s", name, why)}
 }

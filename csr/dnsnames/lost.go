@@ -11,6 +11,7 @@ import (
 	"github.com/chancery-project/chancery/csr/clusters"
 	"github.com/chancery-project/chancery/internal/durable"
 	"github.com/chancery-project/chancery/internal/infile"
+	"github.com/chancery-project/chancery/kube"
 )
 
 // This file stores each cluster's reserved names on disk. If a cluster's API server is lost, the pods of the other
@@ -46,7 +47,7 @@ func (c *cluster) restore(file string, logger *slog.Logger) {
 // store replaces the stored names once all kinds are listed. The caller holds mu.
 func (c *cluster) store() {
 	s := &c.stored
-	if s.file == "" || len(c.called) < len(calledKinds) || (s.names != nil && maps.Equal(s.names, c.reserved)) {
+	if s.file == "" || len(c.called) < len(kube.CallerKinds) || (s.names != nil && maps.Equal(s.names, c.reserved)) {
 		return
 	}
 	s.names = c.reserved

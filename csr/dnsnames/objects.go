@@ -1,8 +1,6 @@
 package dnsnames
 
 import (
-	"net/url"
-
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
@@ -10,81 +8,41 @@ import (
 	"github.com/chancery-project/chancery/kube"
 )
 
-const admissionGroup = "admissionregistration.k8s.io"
-
-// calledKinds are the kinds whose objects make an API server call a host, such as a webhook. The API server
-// authenticates that host by its DNS name, so no workload may have the name.
-var calledKinds = []*kube.Kind{
-	kube.JSONKind[object](admissionGroup, "MutatingWebhookConfiguration", "mutatingwebhookconfigurations", "v1"),
-	kube.JSONKind[object](admissionGroup, "ValidatingWebhookConfiguration", "validatingwebhookconfigurations", "v1"),
-	kube.JSONKind[object]("apiextensions.k8s.io", "CustomResourceDefinition", "customresourcedefinitions", "v1"),
-	kube.JSONKind[object]("apiregistration.k8s.io", "APIService", "apiservices", "v1"),
-}
-
-// object has the needed fields of all kinds, so that the schemas of CRDs are never decoded. It is immutable.
+// object has the needed fields of a Service, or of an object of kube.CallerKinds. It is immutable.
 type object struct {
-	metav1.TypeMeta   `json:",inline"`
-	metav1.ObjectMeta `json:"metadata"`
+	metav1.TypeMeta
+	metav1.ObjectMeta
 
-	Webhooks []webhook `json:"webhooks"`
-	Spec     struct {
-		Conversion struct {
-			Webhook webhook `json:"webhook"`
-		} `json:"conversion"` // of a CRD
-		Service serviceRef `json:"service"` // of an APIService
-
-		// Of a Service.
-		Type      string            `json:"type"`
-		ClusterIP string            `json:"clusterIP"`
-		Selector  map[string]string `json:"selector"`
-	} `json:"spec"`
-}
-
-type webhook struct {
-	ClientConfig struct {
-		URL     string     `json:"url"`
-		Service serviceRef `json:"service"`
-	} `json:"clientConfig"`
-}
-
-type serviceRef struct {
-	Namespace string `json:"namespace"`
-	Name      string `json:"name"`
+	// hosts are those that an API server calls because of the object. It authenticates them by their DNS names, so no
+	// workload may have those.
+	hosts []string
+	Spec  struct { // of a Service
+		Type, ClusterIP string
+		Selector        map[string]string
+	}
 }
 
 // DeepCopyObject implements runtime.Object.
 func (o *object) DeepCopyObject() runtime.Object { return new(*o) }
 
-// trim reduces a Service, or an object of calledKinds, to an *object with only the metadata that is needed.
+// trim reduces a Service or a kube.Caller to an *object.
 func trim(in runtime.Object) runtime.Object {
 	var o object
-	if s, isService := in.(*corev1.Service); isService {
-		o.ObjectMeta = s.ObjectMeta
-		o.Spec.Type = string(s.Spec.Type)
-		o.Spec.ClusterIP = s.Spec.ClusterIP
-		o.Spec.Selector = s.Spec.Selector
-	} else {
-		o = *in.(*object)
+	switch in := in.(type) {
+	case *corev1.Service:
+		o.ObjectMeta = metav1.ObjectMeta{Namespace: in.Namespace, Name: in.Name, CreationTimestamp: in.CreationTimestamp}
+		o.Spec.Type = string(in.Spec.Type)
+		o.Spec.ClusterIP = in.Spec.ClusterIP
+		o.Spec.Selector = in.Spec.Selector
+	case *kube.Caller:
+		o.Name = in.Name
+		for _, callee := range in.Callees() {
+			o.hosts = append(o.hosts, callee.Host)
+		}
+	default:
+		return in
 	}
-	o.ObjectMeta = metav1.ObjectMeta{Namespace: o.Namespace, Name: o.Name, CreationTimestamp: o.CreationTimestamp}
 	return &o
-}
-
-// hosts returns the hosts that an API server calls because of the object.
-func (o *object) hosts() (all []string) {
-	services := []serviceRef{o.Spec.Service}
-	for _, w := range append([]webhook{o.Spec.Conversion.Webhook}, o.Webhooks...) {
-		services = append(services, w.ClientConfig.Service)
-		if u, err := url.Parse(w.ClientConfig.URL); err == nil && u.Hostname() != "" {
-			all = append(all, u.Hostname())
-		}
-	}
-	for _, s := range services {
-		if s.Name != "" {
-			all = append(all, s.Name+"."+s.Namespace+".svc")
-		}
-	}
-	return all
 }
 
 // selects reports whether a Service selects a pod of its namespace.

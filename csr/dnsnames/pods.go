@@ -34,16 +34,31 @@ func (g *Guard) PodsChanged() <-chan struct{} {
 // so that a new one does not change the first name. omitted is the reason for the first name that is left out. failure
 // is set if the Services or the reserved names are not known now.
 func (g *Guard) OfPod(clusterName string, hash []byte) (dns []string, omitted, failure *csr.Denial) {
-	i := slices.IndexFunc(g.clusters, func(c *cluster) bool { return c.Name == clusterName })
-	if !g.settings.services || i < 0 {
+	c := g.cluster(clusterName)
+	if !g.settings.services || c == nil {
 		return nil, nil, nil
 	}
-	c := g.clusters[i]
-	now := time.Now()
-	pod := c.Pod(hash)
+	dns, denied, failure := g.ofPod(c, c.Pod(hash))
+	if len(denied) > 0 {
+		omitted = &csr.Denial{Code: codes.PermissionDenied, Reason: denied[0].Reason, Detail: denied[0].Detail}
+	}
+	return dns, omitted, failure
+}
+
+// DeniedName is the name of a Service that a pod has opted in to, and does not get.
+type DeniedName struct {
+	Cluster, Namespace, Pod string
+	Name                    string
+	Reason                  string // a Reason constant of package csr
+	Detail                  string // a sentence that begins with the name
+}
+
+// ofPod is OfPod for a pod that may be nil, with every name that is left out.
+func (g *Guard) ofPod(c *cluster, pod *podwatch.Pod) (dns []string, denied []DeniedName, failure *csr.Denial) {
 	if !optedIn(pod) {
 		return nil, nil, nil
 	}
+	now := time.Now()
 	if err := c.servicesCurrent(now); err != nil {
 		return nil, nil, unavailable(err)
 	}
@@ -54,16 +69,41 @@ func (g *Guard) OfPod(clusterName string, hash []byte) (dns []string, omitted, f
 		for _, name := range g.namesOf(s, pod) {
 			d := g.refuses(name)
 			if _, err := hostname.Parse(name); d == nil && (err != nil || len(dns) == hostname.MaxNames) {
-				d = &csr.Denial{Code: codes.PermissionDenied, Reason: csr.ReasonNameNotAllowed, Detail: fmt.Sprintf(
-					"%q is invalid, or exceeds the limit of %d names", name, hostname.MaxNames)}
+				d = deny(csr.ReasonNameNotAllowed, name,
+					fmt.Sprintf("is invalid, or exceeds the limit of %d names", hostname.MaxNames))
 			}
-			omitted = cmp.Or(omitted, d)
 			if d == nil {
 				dns = append(dns, name)
+			} else {
+				denied = append(denied, DeniedName{c.Name, pod.Namespace, pod.Name, name, d.Reason, d.Detail})
 			}
 		}
 	}
-	return dns, omitted, nil
+	return dns, denied, nil
+}
+
+// Denied returns the names that pods do not get now, by cluster, namespace and pod. It follows from the clusters'
+// state, so all replicas agree.
+func (g *Guard) Denied() (all []DeniedName) {
+	for _, c := range g.clusters {
+		c.named.Range(func(_, pod any) bool {
+			_, denied, _ := g.ofPod(c, pod.(*podwatch.Pod))
+			all = append(all, denied...)
+			return true
+		})
+	}
+	slices.SortStableFunc(all, func(a, b DeniedName) int {
+		return cmp.Or(cmp.Compare(a.Cluster, b.Cluster), cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Pod, b.Pod))
+	})
+	return all
+}
+
+// DeniedTo is like Denied for one pod, given its csr.PodHash.
+func (g *Guard) DeniedTo(clusterName string, hash []byte) (denied []DeniedName) {
+	if c := g.cluster(clusterName); c != nil && g.settings.services {
+		_, denied, _ = g.ofPod(c, c.Pod(hash))
+	}
+	return denied
 }
 
 // Names calls f with the DNS names of each pod that has any.

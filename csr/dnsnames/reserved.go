@@ -27,6 +27,9 @@ func serviceKeys(name string) (keys []string) {
 	return keys
 }
 
+// allServices is who the wildcard *.NAMESPACE.svc is reserved for.
+const allServices = "the Services of a namespace, any of which may become a webhook"
+
 // builtIn returns who a name is reserved for in every installation, or "".
 func builtIn(name string) string {
 	if strings.Contains("."+name+".", ".serviceaccount.identity.") {
@@ -39,7 +42,7 @@ func builtIn(name string) string {
 	for _, key := range keys {
 		switch service, _, _ := strings.Cut(key, "."); {
 		case service == "*":
-			return "the Services of a namespace, any of which may become a webhook"
+			return allServices
 		case key == "kubernetes.default":
 			return "the Kubernetes API server"
 		case service == "istiod" || service == "istio-pilot" || strings.HasPrefix(service, "istiod-"):

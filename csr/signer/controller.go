@@ -3,17 +3,17 @@ package signer
 import (
 	"context"
 	"fmt"
+	"maps"
 	"net/http"
-	"strings"
+	"slices"
 	"sync"
 	"time"
 
 	certificatesv1 "k8s.io/api/certificates/v1"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
-	"k8s.io/client-go/rest"
 
+	"github.com/chancery-project/chancery/health"
 	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/task"
 	"github.com/chancery-project/chancery/kube"
@@ -47,13 +47,22 @@ type ControllerConfig struct {
 // Controller signs the certificate requests of one cluster.
 type Controller struct {
 	env     Env
-	client  rest.Interface
-	http    *http.Client
-	queues  []*signerQueue
+	http    *http.Client            // nil if the kinds have their own
+	queues  map[string]*signerQueue // by signer name
 	metrics *metrics
 }
 
-// NewController returns a controller. It does not contact the API server.
+// NewControllerOf returns a controller for kinds of requests, by signer name. Of env it uses the Logger, the Metrics and
+// the Authority's IsLeader.
+func NewControllerOf(env Env, kinds map[string]Kind) *Controller {
+	c := &Controller{env: env, queues: map[string]*signerQueue{}, metrics: newMetrics(env.Metrics)}
+	for name, k := range kinds {
+		c.queues[name] = c.newQueue(k)
+	}
+	return c
+}
+
+// NewController returns a controller for Kubernetes' own requests. It does not contact the API server.
 func NewController(c ControllerConfig, signer *Signer) *Controller {
 	scheme := runtime.NewScheme()
 	scheme.AddKnownTypes(certificatesv1.SchemeGroupVersion, &certificatesv1.PodCertificateRequest{},
@@ -61,21 +70,24 @@ func NewController(c ControllerConfig, signer *Signer) *Controller {
 		&certificatesv1.CertificateSigningRequest{}, &certificatesv1.CertificateSigningRequestList{})
 	metav1.AddToGroupVersion(scheme, certificatesv1.SchemeGroupVersion)
 	client := c.Cluster.Group(scheme, certificatesv1.SchemeGroupVersion)
-	_, transport := c.Cluster.Client()
 	env := signer.config.Env
-	ctl := &Controller{env: env, client: client, http: transport, metrics: newMetrics(env.Metrics)}
+	kinds := map[string]Kind{}
 	if c.PodSigner != "" {
-		ctl.queues = append(ctl.queues, ctl.newQueue(scheme, podRequests{signer}, c.PodSigner))
+		kinds[c.PodSigner] = builtInKind{podRequests{signer}, c.PodSigner, client, scheme, env.Logger}
 	}
 	if c.NamedSigner != "" {
-		ctl.queues = append(ctl.queues, ctl.newQueue(scheme, signingRequests{signer}, c.NamedSigner))
+		kinds[c.NamedSigner] = builtInKind{signingRequests{signer}, c.NamedSigner, client, scheme, env.Logger}
 	}
+	ctl := NewControllerOf(env, kinds)
+	_, ctl.http = c.Cluster.Client()
 	return ctl
 }
 
 // Run signs while this replica is the leader, until ctx is canceled.
 func (c *Controller) Run(ctx context.Context) error {
-	defer c.http.CloseIdleConnections()
+	if c.http != nil {
+		defer c.http.CloseIdleConnections()
+	}
 	return task.Loop{Every: leaderPoll}.Run(ctx, task.Do(func() {
 		if !c.env.Authority.IsLeader() {
 			return
@@ -110,25 +122,20 @@ func (c *Controller) Failures() map[string]error {
 		return nil
 	}
 	out := map[string]error{}
-	for _, q := range c.queues {
+	for name, q := range c.queues {
 		if err := q.err(); err != nil {
-			out[q.signer] = err
+			out[name] = err
 		}
 	}
 	return out
 }
 
-// hint adds the missing permissions to an error.
-func hint(err error, resource, signer string) error {
-	switch {
-	case apierrors.IsForbidden(err),
-		apierrors.IsInvalid(err) && strings.Contains(err.Error(), `not permitted to "sign"`):
-		return fmt.Errorf(
-			"%w; the server's service account needs permission to list and watch %s, to update %s/status, and the "+
-				"verb sign on signers %s, all in certificates.k8s.io, as in deploy/kubernetes/signing/rbac.yaml",
-			err, resource, resource, signer)
-	case apierrors.IsNotFound(err):
-		return fmt.Errorf("%w; the API server must serve certificates.k8s.io/v1 %s (Kubernetes 1.37)", err, resource)
+// Problems is the health check of signing.
+func (c *Controller) Problems() []health.Finding {
+	all := c.Failures()
+	var out []string
+	for _, name := range slices.Sorted(maps.Keys(all)) {
+		out = append(out, fmt.Sprintf("signer %s: %v", name, all[name]))
 	}
-	return err
+	return health.Warn("signing.failing", "signer", "cannot sign Kubernetes requests", out...)
 }

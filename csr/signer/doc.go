@@ -9,6 +9,8 @@
 // A refusal is final only if the request can never succeed. Transient errors are not written to the request, because
 // Denied and Failed are terminal conditions.
 //
+// Package csr/certmanager runs a Controller with a [Kind] of its own.
+//
 // # Pod certificates
 //
 // The identity is the pod's service account, as attested by NodeRestriction. A certificate's lifetime is the shortest

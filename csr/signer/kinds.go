@@ -15,7 +15,7 @@ import (
 	"github.com/chancery-project/chancery/internal/text"
 )
 
-// podRequests implements kind for PodCertificateRequests.
+// podRequests implements api for PodCertificateRequests.
 type podRequests struct{ signer *Signer }
 
 func (podRequests) resource() string      { return "podcertificaterequests" }
@@ -23,18 +23,15 @@ func (podRequests) empty() runtime.Object { return &certificatesv1.PodCertificat
 func (podRequests) list() runtime.Object  { return &certificatesv1.PodCertificateRequestList{} }
 
 // read gives the result an object only if the request is undecided and is not being deleted.
-func (podRequests) read(o runtime.Object) *request {
-	p, ok := o.(*certificatesv1.PodCertificateRequest)
-	if !ok {
-		return nil
-	}
-	r := &request{
-		namespace: p.Namespace, name: p.Name, uid: string(p.UID), node: string(p.Spec.NodeName),
-		identity: p.Namespace + "/" + p.Spec.ServiceAccountName,
+func (podRequests) read(o runtime.Object) Request {
+	p := o.(*certificatesv1.PodCertificateRequest)
+	r := Request{
+		Namespace: p.Namespace, Name: p.Name, UID: string(p.UID), Group: string(p.Spec.NodeName),
+		Member: p.Namespace + "/" + p.Spec.ServiceAccountName,
 	}
 	if len(p.Status.Conditions) == 0 && p.DeletionTimestamp == nil {
 		p.ManagedFields = nil // nearly half of the object's size
-		r.object = p
+		r.Object = p
 	}
 	return r
 }
@@ -77,7 +74,7 @@ func (podRequests) withStatus(o runtime.Object, s *Signed, r *Refusal) runtime.O
 	return out
 }
 
-// signingRequests implements kind for CertificateSigningRequests.
+// signingRequests implements api for CertificateSigningRequests.
 type signingRequests struct{ signer *Signer }
 
 func (signingRequests) resource() string      { return "certificatesigningrequests" }
@@ -86,17 +83,14 @@ func (signingRequests) list() runtime.Object  { return &certificatesv1.Certifica
 
 // read gives the result an object only if the request is approved, undecided and not being deleted. Such a request has
 // no node, so its user is the key for fair queuing.
-func (signingRequests) read(o runtime.Object) *request {
-	c, ok := o.(*certificatesv1.CertificateSigningRequest)
-	if !ok {
-		return nil
-	}
-	r := &request{name: c.Name, uid: string(c.UID), node: c.Spec.Username, identity: c.Spec.Username}
+func (signingRequests) read(o runtime.Object) Request {
+	c := o.(*certificatesv1.CertificateSigningRequest)
+	r := Request{Name: c.Name, UID: string(c.UID), Group: c.Spec.Username, Member: c.Spec.Username}
 	refused := hasCondition(c, certificatesv1.CertificateDenied) || hasCondition(c, certificatesv1.CertificateFailed)
 	decided := refused || len(c.Status.Certificate) > 0
 	if hasCondition(c, certificatesv1.CertificateApproved) && !decided && c.DeletionTimestamp == nil {
 		c.ManagedFields = nil
-		r.object = c
+		r.Object = c
 	}
 	return r
 }

@@ -1,8 +1,12 @@
 package signer
 
-import "github.com/prometheus/client_golang/prometheus"
+import (
+	"errors"
 
-// metrics counts the outcomes of requests. The label resource is podcertificaterequests or certificatesigningrequests.
+	"github.com/prometheus/client_golang/prometheus"
+)
+
+// metrics counts the outcomes of requests. The label resource is that of their Kind.
 type metrics struct {
 	decided *prometheus.CounterVec
 	failed  *prometheus.CounterVec
@@ -21,8 +25,20 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 		}, []string{"resource"}),
 		reg: reg,
 	}
-	reg.MustRegister(m.decided, m.failed)
+	m.decided = registerOnce(reg, m.decided)
+	m.failed = registerOnce(reg, m.failed)
 	return m
+}
+
+// registerOnce registers counters, or returns those that another controller has registered.
+func registerOnce(reg prometheus.Registerer, c *prometheus.CounterVec) *prometheus.CounterVec {
+	err := reg.Register(c)
+	if other, ok := errors.AsType[prometheus.AlreadyRegisteredError](err); ok {
+		return other.ExistingCollector.(*prometheus.CounterVec)
+	} else if err != nil {
+		panic(err)
+	}
+	return c
 }
 
 func (m *metrics) outcome(resource, outcome string) {

@@ -45,7 +45,7 @@ func (s *Signer) Named(ctx context.Context, n Named) (*Signed, *Refusal) {
 	}
 	signed, requested, r := s.named(ctx, n, who)
 	if r != nil {
-		s.auditRefusal(r, requested, who)
+		s.refusals.Add(r, requested, who)
 	}
 	return signed, r
 }
@@ -54,13 +54,13 @@ func (s *Signer) Named(ctx context.Context, n Named) (*Signed, *Refusal) {
 func (s *Signer) named(ctx context.Context, n Named, who audit.Requester) (_ *Signed, requested string, _ *Refusal) {
 	allowed := s.config.Requesters[n.User]
 	if allowed == nil {
-		return nil, "", permanent(ReasonRequester,
+		return nil, "", Permanent(ReasonRequester,
 			"user %.200q may not use this signer: it is not listed under signing.csrSigner.requesters in the "+
 				"server's config", n.User)
 	}
 	for _, u := range n.Usages {
 		if !slices.Contains(allowedUsages, u) {
-			return nil, "", permanent(ReasonUsages, "usage %.100q is not allowed; the allowed usages are %s",
+			return nil, "", Permanent(ReasonUsages, "usage %.100q is not allowed; the allowed usages are %s",
 				u, strings.Join(allowedUsages, ", "))
 		}
 	}
@@ -70,10 +70,10 @@ func (s *Signer) named(ctx context.Context, n Named, who audit.Requester) (_ *Si
 	}
 	switch {
 	case id.Reserved():
-		return nil, id.String(), permanent(ReasonNames,
+		return nil, id.String(), Permanent(ReasonNames,
 			"paths under /chancery/ are reserved; %s is never issued this way", id)
 	case !allowed.AllowsPath(id):
-		return nil, id.String(), permanent(ReasonNames,
+		return nil, id.String(), Permanent(ReasonNames,
 			"user %.200q may not request %s: its ids in signing.csrSigner.requesters do not match it", n.User, id)
 	}
 	ttl := n.Lifetime
@@ -84,40 +84,48 @@ func (s *Signer) named(ctx context.Context, n Named, who audit.Requester) (_ *Si
 		id: id, exact: true, key: req.PublicKey, ttl: ttl, root: s.config.Root, requester: who, node: s.config.Cluster,
 	})
 	if r != nil && r.Reason == csr.ReasonIdentity { // such as another trust domain; the request cannot change
-		r = permanent(ReasonNames, "%s", r.Detail)
+		r = Permanent(ReasonNames, "%s", r.Detail)
 	}
 	return signed, id.String(), r
 }
 
-// parseNamed parses a PEM request that names exactly one SPIFFE ID.
-func parseNamed(text []byte) (trust.ID, *pkcs10.Request, *Refusal) {
+// ParsePEM parses a request for a leaf certificate, and checks its proof of possession. keyRemedy ends the refusal of an
+// unsupported key.
+func ParsePEM(text []byte, keyRemedy string) (*pkcs10.Request, *Refusal) {
 	if len(text) > 2*maxCSR { // bound the decoder's work
-		return trust.ID{}, nil, permanent(ReasonRequest, "spec.request has %d bytes of PEM; the limit is %d",
-			len(text), 2*maxCSR)
+		return nil, Permanent(ReasonRequest, "spec.request has %d bytes of PEM; the limit is %d", len(text), 2*maxCSR)
 	}
 	block, rest := pem.Decode(text)
 	if block == nil || block.Type != "CERTIFICATE REQUEST" || strings.TrimSpace(string(rest)) != "" {
-		return trust.ID{}, nil, permanent(ReasonRequest,
-			"spec.request must be one PEM block of type CERTIFICATE REQUEST")
+		return nil, Permanent(ReasonRequest, "spec.request must be one PEM block of type CERTIFICATE REQUEST")
 	}
-	req, r := parse(block.Bytes)
+	req, r := parse(block.Bytes, keyRemedy)
 	if r != nil {
-		return trust.ID{}, nil, r
+		return nil, r
 	}
 	if err := rejectCA(block.Bytes); err != nil {
-		return trust.ID{}, nil, permanent(ReasonRequest, "%v", err)
+		return nil, Permanent(ReasonRequest, "%v", err)
+	}
+	return req, nil
+}
+
+// parseNamed parses a PEM request that names exactly one SPIFFE ID.
+func parseNamed(text []byte) (trust.ID, *pkcs10.Request, *Refusal) {
+	req, r := ParsePEM(text, keyTypeRemedy)
+	if r != nil {
+		return trust.ID{}, nil, r
 	}
 	names, err := namesOf(req)
 	switch {
 	case err != nil:
-		return trust.ID{}, nil, permanent(ReasonNames, "%v", err)
+		return trust.ID{}, nil, Permanent(ReasonNames, "%v", err)
 	case len(names) != 1:
-		return trust.ID{}, nil, permanent(ReasonNames,
+		return trust.ID{}, nil, Permanent(ReasonNames,
 			"the request has %d URIs; an SVID has exactly one, its SPIFFE ID", len(names))
 	}
 	id, err := trust.ParseID(names[0])
 	if err != nil {
-		return trust.ID{}, nil, permanent(ReasonNames, "%v", err)
+		return trust.ID{}, nil, Permanent(ReasonNames, "%v", err)
 	}
 	return id, req, nil
 }
@@ -145,9 +153,8 @@ func rejectCA(der []byte) error {
 	return nil
 }
 
-// namesOf returns the URIs in a request, and an error if it has any other name. It parses the SANs itself, because
-// crypto/x509 silently skips some types. It accepts empty subject values, because Istio's requests have an empty
-// organization.
+// namesOf returns the URIs in a request, and an error if it has any other name. It accepts empty subject values,
+// because Istio's requests have an empty organization.
 func namesOf(req *pkcs10.Request) (uris []string, err error) {
 	for _, a := range req.Subject {
 		if len(a.Value) > 0 {
@@ -155,27 +162,50 @@ func namesOf(req *pkcs10.Request) (uris []string, err error) {
 				pki.DescribeAttribute(a.OID, a.Value))
 		}
 	}
-	if req.SAN == nil {
-		return nil, nil
-	}
-	der := cryptobyte.String(req.SAN)
-	var names cryptobyte.String
-	if !der.ReadASN1(&names, cbasn1.SEQUENCE) || !der.Empty() {
-		return nil, errors.New("cannot parse the request's subject alternative names")
-	}
-	for !names.Empty() {
-		var name cryptobyte.String
-		var tag cbasn1.Tag
+	names, err := AlternativeNames(req)
+	for _, name := range names {
 		switch {
-		case !names.ReadAnyASN1(&name, &tag):
-			return nil, errors.New("cannot parse the request's subject alternative names")
-		case tag != cbasn1.Tag(6).ContextSpecific(): // uniformResourceIdentifier
+		case name.Tag != TagURI:
 			return nil, fmt.Errorf("the request asks for %s; only a SPIFFE ID as a URI is issued",
-				pki.DescribeSAN(tag, name))
+				pki.DescribeSAN(name.Tag, name.Value))
 		case len(uris) > 0:
 			return nil, errors.New("the request has more than one URI; an SVID has exactly one")
 		}
-		uris = append(uris, string(name))
+		uris = append(uris, string(name.Value))
 	}
-	return uris, nil
+	return uris, err
+}
+
+// GeneralName is a subject alternative name, as a request has it.
+type GeneralName struct {
+	Tag   cbasn1.Tag
+	Value []byte
+}
+
+// The tags of a GeneralName (RFC 5280 section 4.2.1.6).
+const (
+	TagDNS cbasn1.Tag = 0x82
+	TagURI cbasn1.Tag = 0x86
+	TagIP  cbasn1.Tag = 0x87
+)
+
+// AlternativeNames returns all SANs of a request. crypto/x509 would silently skip some types.
+func AlternativeNames(req *pkcs10.Request) (all []GeneralName, _ error) {
+	if req.SAN == nil {
+		return nil, nil
+	}
+	malformed := errors.New("cannot parse the request's subject alternative names")
+	der := cryptobyte.String(req.SAN)
+	var names cryptobyte.String
+	if !der.ReadASN1(&names, cbasn1.SEQUENCE) || !der.Empty() {
+		return nil, malformed
+	}
+	for !names.Empty() {
+		var name GeneralName
+		if !names.ReadAnyASN1((*cryptobyte.String)(&name.Value), &name.Tag) {
+			return nil, malformed
+		}
+		all = append(all, name)
+	}
+	return all, nil
 }

@@ -21,13 +21,14 @@ func TestOverdueRequestsAreReported(t *testing.T) {
 		}{
 			"pod gone":         {refused(csr.ReasonPodGone), ""},
 			"identity revoked": {refused(csr.ReasonRevoked), ""},
+			"throttled":        {refused(csr.ReasonBusy), ""},
 			"no issuer":        {refused(csr.ReasonNotReady), csr.ReasonNotReady},
 			"status not written": {
 				errors.New("forbidden"), "1 request has been pending for more than 1 min; shop/web: forbidden",
 			},
 			"not tried yet": {nil, "faster than they are signed"},
 		} {
-			r := &request{namespace: "shop", name: "web", since: time.Now(), err: c.err}
+			r := &request{Request: Request{Namespace: "shop", Name: "web"}, since: time.Now(), err: c.err}
 			l := &signerQueue{requests: map[string]*request{r.key(): r}}
 			if err := l.overdueError(); err != nil {
 				t.Errorf("%s: at once: %v", name, err)

@@ -19,6 +19,8 @@ import (
 // maxCSR bounds a CSR in DER: an ML-DSA-87 request with a 2,048-byte ID has under 10 kB.
 const maxCSR = 16 << 10
 
+const keyTypeRemedy = "use a keyType such as ECDSAP256"
+
 // Pod is a PodCertificateRequest. The API server has verified that the requesting node runs the pod.
 type Pod struct {
 	Namespace, Name, UID, ServiceAccount, Node string
@@ -37,26 +39,26 @@ func (s *Signer) Pod(ctx context.Context, p Pod) (*Signed, *Refusal) {
 	}
 	signed, r := s.pod(ctx, p, who)
 	if r != nil {
-		s.auditRefusal(r, "", who)
+		s.refusals.Add(r, "", who)
 	}
 	return signed, r
 }
 
 func (s *Signer) pod(ctx context.Context, p Pod, who audit.Requester) (*Signed, *Refusal) {
 	if len(p.Annotations) > 0 {
-		return nil, permanent(ReasonAnnotations, "userAnnotations are not supported, but the volume has %.200s",
+		return nil, Permanent(ReasonAnnotations, "userAnnotations are not supported, but the volume has %.200s",
 			strings.Join(slices.Sorted(maps.Keys(p.Annotations)), ", "))
 	}
 	id, err := trust.WorkloadID(s.config.Domain, p.Namespace, p.ServiceAccount)
 	if err != nil {
-		return nil, permanent(ReasonRequest, "%v", err)
+		return nil, Permanent(ReasonRequest, "%v", err)
 	}
 	key, r := keyOf(p.Request)
 	if r != nil {
 		return nil, r
 	}
 	if p.MaxLifetime < minPodLifetime {
-		return nil, permanent(ReasonRequest, "maxExpirationSeconds is %.0f; it must be at least %.0f",
+		return nil, Permanent(ReasonRequest, "maxExpirationSeconds is %.0f; it must be at least %.0f",
 			p.MaxLifetime.Seconds(), minPodLifetime.Seconds())
 	}
 	hash := csr.PodHash(s.config.Cluster, p.UID)
@@ -64,9 +66,9 @@ func (s *Signer) pod(ctx context.Context, p Pod, who audit.Requester) (*Signed, 
 	cluster := s.config.Clusters[s.config.Cluster].Cluster
 	if err := cluster.Alive(ctx, p.Namespace, p.ServiceAccount, p.Node, hash); err != nil {
 		if d, ok := errors.AsType[*csr.Denial](err); ok {
-			return nil, transient(d.Reason, "%s", d.Detail)
+			return nil, Transient(d.Reason, "%s", d.Detail)
 		}
-		return nil, transient(csr.ReasonInternal, "%v", err)
+		return nil, Transient(csr.ReasonInternal, "%v", err)
 	}
 	return s.sign(ctx, issueRequest{
 		id: id, key: key, minLifetime: minPodLifetime, maxLifetime: min(s.config.PodLifetime, p.MaxLifetime), requester: who,
@@ -78,16 +80,16 @@ func (s *Signer) pod(ctx context.Context, p Pod, who audit.Requester) (*Signed, 
 // keyOf returns the key of a request that proves possession and has no names. The identity comes from the pod, and the
 // kubelet's requests are empty.
 func keyOf(der []byte) (crypto.PublicKey, *Refusal) {
-	req, r := parse(der)
+	req, r := parse(der, keyTypeRemedy)
 	if r != nil {
 		return nil, r
 	}
 	names, err := namesOf(req)
 	switch {
 	case err != nil:
-		return nil, permanent(ReasonNames, "%v", err)
+		return nil, Permanent(ReasonNames, "%v", err)
 	case len(names) > 0:
-		return nil, permanent(ReasonNames,
+		return nil, Permanent(ReasonNames,
 			"stubPKCS10Request asks for %.200q; it must have no names, because the identity comes from the pod",
 			names[0])
 	}
@@ -95,20 +97,20 @@ func keyOf(der []byte) (crypto.PublicKey, *Refusal) {
 }
 
 // parse parses a DER request and checks its proof of possession.
-func parse(der []byte) (*pkcs10.Request, *Refusal) {
+func parse(der []byte, keyRemedy string) (*pkcs10.Request, *Refusal) {
 	if len(der) == 0 || len(der) > maxCSR {
-		return nil, permanent(ReasonRequest, "the PKCS #10 request has %d bytes of DER; expected 1 to %d", len(der),
+		return nil, Permanent(ReasonRequest, "the PKCS #10 request has %d bytes of DER; expected 1 to %d", len(der),
 			maxCSR)
 	}
 	req, err := pkcs10.Parse(der)
 	if err != nil {
-		return nil, permanent(ReasonRequest, "cannot parse the PKCS #10 request: %v", err)
+		return nil, Permanent(ReasonRequest, "cannot parse the PKCS #10 request: %v", err)
 	}
 	if _, err := ca.TypeOf(req.PublicKey); err != nil { // before the signature, whose cost grows with the key
-		return nil, permanent(ReasonKeyType, "%v; use a keyType such as ECDSAP256", err)
+		return nil, Permanent(ReasonKeyType, "%v; %s", err, keyRemedy)
 	}
 	if err := req.CheckSignature(); err != nil {
-		return nil, permanent(ReasonRequest,
+		return nil, Permanent(ReasonRequest,
 			"the PKCS #10 request's signature does not prove possession of its key: %v", err)
 	}
 	return req, nil

@@ -4,11 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	"k8s.io/apimachinery/pkg/runtime"
 
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/csr/admission"
@@ -28,30 +28,39 @@ const (
 	// backoffInitial and backoffMax bound the time between two attempts for one request.
 	backoffInitial = 500 * time.Millisecond
 	backoffMax     = 30 * time.Second
-	// maxUnwrittenAge is how long after its NotBefore a signed certificate may still be written. After that a new one
-	// is signed, because the API server rejects those older than five minutes.
-	maxUnwrittenAge = 4 * time.Minute
-	overdueAfter    = time.Minute // a request that is pending for longer is reported as an error
+	overdueAfter   = time.Minute // a request that is pending for longer is reported as an error
 )
 
-// kind adapts one of the two request APIs.
-type kind interface {
-	resource() string
-	empty() runtime.Object
-	list() runtime.Object
-	// read converts an object, or returns nil if it has another type. The result has no object if it needs no decision.
-	read(o runtime.Object) *request
-	// decide signs or refuses a request.
-	decide(ctx context.Context, o runtime.Object) (*Signed, *Refusal)
-	// withStatus returns the object with the decision in its status. A nil Signed means a final refusal.
-	withStatus(o runtime.Object, s *Signed, r *Refusal) runtime.Object
+// Kind adapts one API of certificate requests to a queue.
+type Kind interface {
+	// Resource labels the kind in metrics and logs.
+	Resource() string
+	// Watch returns a source that passes all requests to the reader, which has no Parse.
+	Watch(kube.Reader[Request]) Source
+	// Decide signs or refuses the Object of a request.
+	Decide(ctx context.Context, object any) (*Signed, *Refusal)
+	// Write puts a decision into the status of a request. If the refusal is not final, the request must stay pending.
+	Write(ctx context.Context, object any, s *Signed, r *Refusal) error
 }
+
+// Source is a watch of requests. Each Run begins with a Replace. Err is as that of a kube.Watch.
+type Source interface {
+	Run(context.Context)
+	Err() error
+}
+
+// Request is a certificate request as a queue sees it.
+type Request struct {
+	Namespace, Name, UID string
+	Group, Member        string // for fair queuing: groups take turns, and so do the members of each
+	Object               any    // nil if the request needs no decision
+}
+
+func (r *Request) key() string { return r.Namespace + "/" + r.Name }
 
 // request is a pending certificate request.
 type request struct {
-	namespace, name, uid string
-	node, identity       string // keys for fair queuing
-	object               runtime.Object
+	Request
 
 	signed   *Signed                   // signed, but not written yet
 	refusal  *Refusal                  // final, but not written yet
@@ -63,14 +72,11 @@ type request struct {
 	err      error                     // of the last attempt
 }
 
-func (r *request) key() string { return r.namespace + "/" + r.name }
-
 // signerQueue holds the pending requests of one signer name.
 type signerQueue struct {
-	c      *Controller
-	kind   kind
-	signer string
-	watch  *kube.Watch
+	c     *Controller
+	kind  Kind
+	watch Source
 
 	mu         sync.Mutex          // guards the rest
 	requests   map[string]*request // all pending ones, by key, also those in progress or waiting for a retry
@@ -81,16 +87,11 @@ type signerQueue struct {
 	started    time.Time     // when run began
 }
 
-func (c *Controller) newQueue(scheme *runtime.Scheme, k kind, signer string) *signerQueue {
-	q := &signerQueue{c: c, kind: k, signer: signer}
+func (c *Controller) newQueue(k Kind) *signerQueue {
+	q := &signerQueue{c: c, kind: k}
 	q.reset()
-	q.watch = &kube.Watch{
-		Client: c.client, Scheme: scheme, Resource: k.resource(), Fields: "spec.signerName=" + signer,
-		Object: k.empty(), List: k.list, Logger: c.env.Logger,
-		Put: q.put, Drop: q.drop, Replace: q.replace,
-		Hint: func(err error) error { return hint(err, k.resource(), signer) },
-	}
-	c.metrics.waiting(k.resource(), func() float64 {
+	q.watch = k.Watch(kube.Reader[Request]{Put: q.put, Drop: q.drop, Replace: q.replace})
+	c.metrics.waiting(k.Resource(), func() float64 {
 		q.mu.Lock()
 		defer q.mu.Unlock()
 		return float64(len(q.requests))
@@ -133,64 +134,56 @@ func (q *signerQueue) run(ctx context.Context) {
 	q.reset()
 }
 
-func (q *signerQueue) put(o runtime.Object) {
+func (q *signerQueue) put(r Request) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.add(o)
+	q.add(r)
 }
 
-// add queues, updates or forgets the request of an object. The caller holds mu.
-func (q *signerQueue) add(o runtime.Object) {
-	r := q.kind.read(o)
-	if r == nil {
-		return
-	}
+// add queues, updates or forgets a request. The caller holds mu.
+func (q *signerQueue) add(r Request) {
 	old := q.requests[r.key()]
 	// A new version of a request that is still pending keeps its place, and any decision that is not written yet.
-	if old != nil && old.uid == r.uid && r.object != nil {
-		old.object = r.object
+	if old != nil && old.UID == r.UID && r.Object != nil {
+		old.Object = r.Object
 		return
 	}
 	if old != nil {
 		q.forget(old)
 	}
-	if r.object == nil { // it needs no decision
+	if r.Object == nil { // it needs no decision
 		return
 	}
 	if len(q.requests) >= maxWaiting {
 		q.overflowed = true
 		return
 	}
-	r.since = time.Now()
-	q.requests[r.key()] = r
-	q.push(r)
+	pending := &request{Request: r, since: time.Now()}
+	q.requests[r.key()] = pending
+	q.push(pending)
 }
 
 // push queues a request. The caller holds mu.
 func (q *signerQueue) push(r *request) {
-	r.item = q.queue.Push(r.node, r.identity, r.since, r)
+	r.item = q.queue.Push(r.Group, r.Member, r.since, r)
 	notify.Wake(q.wake) // unless all workers have been woken
 }
 
-func (q *signerQueue) drop(o runtime.Object) {
+func (q *signerQueue) drop(r Request) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if r := q.kind.read(o); r != nil {
-		if old := q.requests[r.key()]; old != nil && old.uid == r.uid {
-			q.forget(old)
-		}
+	if old := q.requests[r.key()]; old != nil && old.UID == r.UID {
+		q.forget(old)
 	}
 }
 
-func (q *signerQueue) replace(all []runtime.Object) {
+func (q *signerQueue) replace(all []Request) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	listed := map[string]bool{}
-	for _, o := range all {
-		if r := q.kind.read(o); r != nil {
-			listed[r.key()] = true
-		}
-		q.add(o)
+	for _, r := range all {
+		listed[r.key()] = true
+		q.add(r)
 	}
 	for key, r := range q.requests {
 		if !listed[key] {
@@ -238,7 +231,7 @@ func (q *signerQueue) work(ctx context.Context) {
 
 // next takes a request from the queue for a worker. It also returns the request's object, which the watch may replace
 // once mu is released.
-func (q *signerQueue) next() (*request, runtime.Object) {
+func (q *signerQueue) next() (*request, any) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	item := q.queue.Next()
@@ -248,39 +241,41 @@ func (q *signerQueue) next() (*request, runtime.Object) {
 	r := item.Value
 	r.item = nil
 	r.working = true
-	return r, r.object
+	return r, r.Object
 }
 
 // process decides on a request, unless an earlier attempt did, and writes its status.
-func (q *signerQueue) process(ctx context.Context, r *request, o runtime.Object) error {
-	if r.signed != nil && time.Since(r.signed.NotBefore) > maxUnwrittenAge {
+func (q *signerQueue) process(ctx context.Context, r *request, o any) error {
+	if r.signed != nil && time.Now().After(r.signed.WriteBy) {
 		r.signed = nil
 	}
-	if r.signed == nil && r.refusal == nil {
-		signed, refused := q.kind.decide(ctx, o)
-		if refused != nil {
-			q.c.metrics.outcome(q.kind.resource(), refused.Reason)
-			if !refused.Final {
-				return refused
-			}
-			q.c.env.Logger.Info("certificate request denied",
-				"resource", q.kind.resource(), "request", r.key(), "reason", refused.Reason, "detail", refused.Detail)
-		} else {
-			q.c.metrics.outcome(q.kind.resource(), "ok")
-		}
-		r.signed = signed
-		r.refusal = refused
+	if r.signed == nil && (r.refusal == nil || !r.refusal.Final) {
+		r.signed, r.refusal = q.kind.Decide(ctx, o)
+		q.record(r)
 	}
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	body := q.kind.withStatus(o, r.signed, r.refusal)
-	err := q.c.client.Put().NamespaceIfScoped(r.namespace, r.namespace != "").Resource(q.kind.resource()).
-		Name(r.name).SubResource("status").Body(body).Do(ctx).Error()
-	if err != nil {
-		q.c.metrics.failed.WithLabelValues(q.kind.resource()).Inc()
-		err = fmt.Errorf("writing the status: %w", hint(err, q.kind.resource(), q.signer))
+	if err := q.kind.Write(ctx, o, r.signed, r.refusal); err != nil {
+		q.c.metrics.failed.WithLabelValues(q.kind.Resource()).Inc()
+		return fmt.Errorf("writing the status: %w", err)
 	}
-	return err
+	if r.refusal != nil && !r.refusal.Final {
+		return r.refusal
+	}
+	return nil
+}
+
+// record counts a decision, and logs it if it is a final refusal.
+func (q *signerQueue) record(r *request) {
+	if r.refusal == nil {
+		q.c.metrics.outcome(q.kind.Resource(), "ok")
+		return
+	}
+	q.c.metrics.outcome(q.kind.Resource(), r.refusal.Reason)
+	if r.refusal.Final {
+		q.c.env.Logger.Info("certificate request denied",
+			"resource", q.kind.Resource(), "request", r.key(), "reason", r.refusal.Reason, "detail", r.refusal.Detail)
+	}
 }
 
 // finish records the result of an attempt, and schedules a retry if it failed.
@@ -302,7 +297,7 @@ func (q *signerQueue) finish(ctx context.Context, r *request, err error) {
 			level = q.c.env.Logger.Debug
 		}
 		level("certificate request failed; will retry",
-			"resource", q.kind.resource(), "request", r.key(), "reason", err.Error())
+			"resource", q.kind.Resource(), "request", r.key(), "reason", err.Error())
 	}
 	pause := backoff.Backoff{Initial: backoffInitial, Max: backoffMax, Jitter: 0.5}.Delay(r.attempts)
 	r.attempts++
@@ -317,9 +312,10 @@ func (q *signerQueue) finish(ctx context.Context, r *request, err error) {
 
 // err returns an error if the watch is failing or requests are overdue.
 func (q *signerQueue) err() error {
+	err := q.watch.Err() // not with mu held, because a source may hold its own lock while it calls the queue
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if err := q.watch.Err(); err != nil {
+	if err != nil {
 		if errors.Is(err, kube.ErrNotListed) && time.Since(q.started) < overdueAfter {
 			return nil
 		}
@@ -328,14 +324,15 @@ func (q *signerQueue) err() error {
 	return q.overdueError()
 }
 
-// overdueError returns an error if requests have been pending for too long. Those of deleted pods and revoked
-// identities are expected to be. The caller holds mu.
+// overdueError returns an error if requests have been pending for too long. Those of deleted pods, revoked
+// identities and throttled namespaces are expected to be. The caller holds mu.
 func (q *signerQueue) overdueError() error {
 	late := 0
 	var first *request
 	for _, r := range q.requests {
 		refused, _ := errors.AsType[*Refusal](r.err)
-		expected := refused != nil && (refused.Reason == csr.ReasonPodGone || refused.Reason == csr.ReasonRevoked)
+		expected := refused != nil &&
+			slices.Contains([]string{csr.ReasonPodGone, csr.ReasonRevoked, csr.ReasonBusy}, refused.Reason)
 		if time.Since(r.since) < overdueAfter || expected {
 			continue
 		}

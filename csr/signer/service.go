@@ -4,8 +4,6 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
-	"maps"
-	"slices"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -65,11 +63,4 @@ func (s *Service) Run(ctx context.Context) error {
 }
 
 // Problems is the health check of signing.
-func (s *Service) Problems() []health.Finding {
-	all := s.controller.Failures()
-	var out []string
-	for _, name := range slices.Sorted(maps.Keys(all)) {
-		out = append(out, fmt.Sprintf("signer %s: %v", name, all[name]))
-	}
-	return health.Warn("signing.failing", "signer", "cannot sign Kubernetes requests", out...)
-}
+func (s *Service) Problems() []health.Finding { return s.controller.Problems() }

@@ -15,7 +15,6 @@ import (
 	"github.com/chancery-project/chancery/csr/signing"
 	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/random"
-	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/rotate/evidence"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -25,6 +24,10 @@ const (
 	minPodLifetime = time.Hour
 	refreshMargin  = 10 * time.Minute // minimum distance from NotBefore and NotAfter
 )
+
+// maxUnwrittenAge is how long after its NotBefore a certificate may still be written, because the API server rejects
+// those older than five minutes.
+const maxUnwrittenAge = 4 * time.Minute
 
 // SignerConfig configures a Signer.
 type SignerConfig struct {
@@ -44,15 +47,14 @@ type Signer struct {
 	config   SignerConfig
 	pipeline signing.Pipeline
 	chains   csr.ChainCache
-	denials  csr.RefusalRate
-	unlogged csr.RefusalCounts
+	refusals *RefusalLog
 }
 
 // NewSigner returns a signer.
 func NewSigner(c SignerConfig) *Signer {
 	return &Signer{
 		config: c, pipeline: signing.Pipeline{Agents: c.Agents, Sampler: c.Sampler},
-		denials: csr.NewRefusalRate(time.Second, 1000),
+		refusals: NewRefusalLog(c.Env),
 	}
 }
 
@@ -64,34 +66,12 @@ type Signed struct {
 	Chain                        []byte // PEM, the leaf first
 	NotBefore, NotAfter, Refresh time.Time
 	ID                           string
-}
+	// WriteBy is the last time at which the certificate may be written. After it, a new one is signed.
+	WriteBy time.Time
 
-// Refusal is the reason why a request was not signed.
-type Refusal struct {
-	Final  bool   // the request can never succeed; otherwise a retry may
-	Reason string // stable: a Reason constant of this package or of csr
-	Detail string
-}
-
-// Error returns reason and detail.
-func (r *Refusal) Error() string { return r.Reason + ": " + r.Detail }
-
-// Reasons of final refusals, as written to conditions. Kubernetes defines the first two.
-const (
-	ReasonKeyType     = "UnsupportedKeyType"
-	ReasonAnnotations = "InvalidUnverifiedUserAnnotations"
-	ReasonRequest     = "InvalidRequest"
-	ReasonRequester   = "RequesterNotAllowed"
-	ReasonNames       = "NamesNotAllowed"
-	ReasonUsages      = "UnsupportedUsages"
-)
-
-func permanent(reason, format string, args ...any) *Refusal {
-	return &Refusal{Final: true, Reason: reason, Detail: fmt.Sprintf(format, args...)}
-}
-
-func transient(reason, format string, args ...any) *Refusal {
-	return &Refusal{Reason: reason, Detail: fmt.Sprintf(format, args...)}
+	// Only for cert-manager.
+	Roots   []byte // PEM
+	Message string
 }
 
 // issueRequest is a validated request for one certificate.
@@ -125,11 +105,11 @@ func (s *Signer) sign(ctx context.Context, o issueRequest) (*Signed, *Refusal) {
 	case errors.Is(err, ca.ErrName):
 		return nil, refusalOf(err)
 	case err != nil:
-		return nil, transient(csr.ReasonNotReady, "%v", err)
+		return nil, Transient(csr.ReasonNotReady, "%v", err)
 	}
 	defer shared.Leave()
 	if s.config.Revocations.Revoked().Identity(id.String()) {
-		return nil, transient(csr.ReasonRevoked, "%s is revoked; it gets no certificate until an admin restores it", id)
+		return nil, Transient(csr.ReasonRevoked, "%s is revoked; it gets no certificate until an admin restores it", id)
 	}
 	template := s.template(o, id)
 	name := id.String()
@@ -194,6 +174,7 @@ func result(o issueRequest, id trust.ID, cert *ca.Certificate, leaf *x509.Certif
 	return &Signed{
 		Chain: chain, NotBefore: leaf.NotBefore, NotAfter: leaf.NotAfter,
 		Refresh: refreshAt(leaf.NotBefore, leaf.NotAfter, time.Now()), ID: id.String(),
+		WriteBy: leaf.NotBefore.Add(maxUnwrittenAge),
 	}
 }
 
@@ -210,30 +191,11 @@ func refreshAt(notBefore, notAfter, now time.Time) time.Time {
 func refusalOf(err error) *Refusal {
 	switch {
 	case errors.Is(err, ca.ErrKey):
-		return permanent(ReasonKeyType, "%v", err)
+		return Permanent(ReasonKeyType, "%v", err)
 	case errors.Is(err, ca.ErrName):
-		return transient(csr.ReasonIdentity, "%v", err)
+		return Transient(csr.ReasonIdentity, "%v", err)
 	case errors.Is(err, ca.ErrNotReady):
-		return transient(csr.ReasonNotReady, "%v", err)
+		return Transient(csr.ReasonNotReady, "%v", err)
 	}
-	return transient(csr.ReasonInternal, "%v", err)
-}
-
-// auditRefusal appends a refusal to the audit log. Nothing was signed, so it does not wait for the disk.
-func (s *Signer) auditRefusal(r *Refusal, requested string, who audit.Requester) {
-	source := "user " + who.User
-	if who.Namespace != "" {
-		source = "namespace " + who.Namespace
-	}
-	if !s.denials.Allow(source) {
-		s.unlogged.Add(s.config.Log, r.Reason, source)
-		return
-	}
-	detail := text.Shorten(r.Detail, 500)
-	err := s.config.Log.AppendAsync(audit.Record{
-		Event: audit.Denied, SPIFFEID: requested, Reason: r.Reason, Detail: detail, Requester: who,
-	})
-	if err != nil {
-		s.config.Logger.Error("refusal not written to the audit log", "reason", err.Error())
-	}
+	return Transient(csr.ReasonInternal, "%v", err)
 }

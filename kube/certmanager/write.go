@@ -14,6 +14,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/internal/text"
 )
 
 // This file has all writes to the cluster.
@@ -87,15 +88,24 @@ func (w *Watch) updateStatus(r *Request) *rest.Request {
 		SetHeader("Content-Type", runtime.ContentTypeJSON)
 }
 
+// IssuerStatus is the condition Ready of the ClusterIssuer.
+type IssuerStatus struct {
+	Ready           bool
+	Reason, Message string
+	Since           time.Time
+}
+
 // PublishIssuer creates the ClusterIssuer if it is missing, and sets its condition Ready. The object only informs
 // users. Helm cannot create it together with its CRD.
-func (w *Watch) PublishIssuer(ctx context.Context, ready bool, reason, message string) error {
+func (w *Watch) PublishIssuer(ctx context.Context, s IssuerStatus) error {
 	const version = IssuerGroup + "/v1alpha1"
 	const path = "/apis/" + version + "/clusterissuers/" + IssuerName
 	o := map[string]any{"apiVersion": version, "kind": IssuerKind, "metadata": metav1.ObjectMeta{Name: IssuerName}}
 	err := send(ctx, apply(w.client).AbsPath(path), o)
 	if err == nil {
-		o["status"] = map[string]any{"conditions": conditions{newCondition("Ready", ready, reason, message)}}
+		ready := newCondition("Ready", s.Ready, s.Reason, s.Message)
+		ready.LastTransitionTime = timestamp(text.Time(s.Since))
+		o["status"] = map[string]any{"conditions": conditions{ready}}
 		err = send(ctx, apply(w.client).AbsPath(path, "status"), o)
 	}
 	if apierrors.IsNotFound(err) {

@@ -14,6 +14,7 @@ import (
 	"github.com/chancery-project/chancery/fleet"
 	"github.com/chancery-project/chancery/internal/config"
 	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/kube/certmanager"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/endorsement"
 )
@@ -308,6 +309,10 @@ func (p *ParentSettings) parseKind() error {
 	case "certManager":
 		if (c.CertManager.Kubeconfig == "") == !c.CertManager.InCluster {
 			return errors.New(": set one of kubeconfig and inCluster")
+		}
+		if c.CertManager.Group == certmanager.IssuerGroup {
+			return errors.New(".group: Chancery's own issuer signs no CA certificates, and cannot be its own parent; " +
+				"name another issuer, or use parent.chancery for another Chancery")
 		}
 		return required(map[string]string{"namespace": c.CertManager.Namespace, "issuer": c.CertManager.Issuer})
 	default: // vault and cfssl: their packages check the rest

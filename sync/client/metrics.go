@@ -20,6 +20,8 @@ type Metrics struct {
 	inconsistencies *prometheus.CounterVec // by kind
 	registry        prometheus.Registerer  // has the agent's limits; may be nil
 
+	refusal atomic.Pointer[Refused] // of the last attempt to open a stream, or nil
+
 	selfReport atomic.Pointer[selfReport] // never nil
 	reported   notify.Signal              // selfReport has changed
 }
@@ -60,6 +62,14 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 
 // Connected reports whether a Sync stream is open.
 func (m *Metrics) Connected() bool { return m.connected.Load() > 0 }
+
+// Refusal returns why a server has refused the last Sync stream. It is nil if none has, or if a stream is open.
+func (m *Metrics) Refusal() *Refused {
+	if m.Connected() {
+		return nil
+	}
+	return m.refusal.Load()
+}
 
 // maxNearLimits is how many limits a server accepts in a report.
 const maxNearLimits = 20

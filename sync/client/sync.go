@@ -87,6 +87,8 @@ func (c *Client) Sync(ctx context.Context, h Handler) error {
 		uncovered := c.bundles.uncovered.Next()
 		err := c.syncOnce(ctx, h)
 		reportEnd(h, err)
+		refusal, _ := errors.AsType[*Refused](err)
+		c.config.Metrics.refusal.Store(refusal)
 		if ctx.Err() != nil {
 			return nil
 		}

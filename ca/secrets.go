@@ -19,12 +19,15 @@ func SecretID(td trust.Domain, namespace, name string) (trust.ID, error) {
 		return trust.ID{}, fmt.Errorf("%w: %.80q and %.260q are not the namespace and name of a Certificate", ErrName,
 			namespace, name)
 	}
-	id, err := trust.ParseID(td.URI() + secretPath + namespace + "." + name)
+	id, err := trust.ParseID(td.URI() + SecretPath(namespace, name))
 	if err != nil {
 		return trust.ID{}, fmt.Errorf("%w: %w", ErrName, err)
 	}
 	return id, nil
 }
+
+// SecretPath returns the path of the result of SecretID, which is the same in every trust domain.
+func SecretPath(namespace, name string) string { return secretPath + namespace + "." + name }
 
 // SecretOf is the inverse of SecretID. It returns false for any other ID.
 func SecretOf(id trust.ID) (namespace, name string, ok bool) {
@@ -36,6 +39,9 @@ func SecretOf(id trust.ID) (namespace, name string, ok bool) {
 	return namespace, name, true
 }
 
+// SecretProfileName is the name of each result of ForSecrets, as the logs have it.
+const SecretProfileName = "secret"
+
 // ForSecrets returns the profile of certificates in Secrets, with the key types and the backdate of p. They last maxTTL
 // unless the request asks for less. maxTTL is limited to LeafTTLLimit.
 //
@@ -44,7 +50,14 @@ func SecretOf(id trust.ID) (namespace, name string, ok bool) {
 func (p *Profile) ForSecrets(maxTTL time.Duration) *Profile {
 	maxTTL = min(max(maxTTL, MinTTL), LeafTTLLimit)
 	return &Profile{
-		name: "secret", defaultTTL: maxTTL, maxTTL: maxTTL, backdate: p.backdate, keyTypes: p.keyTypes,
+		name: SecretProfileName, defaultTTL: maxTTL, maxTTL: maxTTL, backdate: p.backdate, keyTypes: p.keyTypes,
 		paths: [][]string{{"chancery", "certificate", "*"}}, keyEncipherment: true, workloadNames: true, oneUsage: true,
 	}
+}
+
+// IsOwn reports whether an ID is one of the CA's own, such as the server's. Those are the reserved IDs, except the IDs
+// of Secrets, which rotations and revocations treat like those of workloads.
+func IsOwn(id trust.ID) bool {
+	_, _, inSecret := SecretOf(id)
+	return id.Reserved() && !inSecret
 }

@@ -113,9 +113,13 @@ func (s *replicaState) openAuthority(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
+	longest := c.profile.MaxTTL()
+	if c.certManager != nil && s.issuance == nil { // only the audit log then has the serials of Secrets
+		longest = max(longest, c.certManager.MaxDuration)
+	}
 	s.logs = retention.New(retention.Env{
 		Config: c.Logs, Audit: s.log, AuditPath: c.AuditLog, Issuance: s.issuance, StateDir: c.State.Dir,
-		Clock: monitor, Profile: c.profile.Name(), MaxTTL: c.profile.MaxTTL(), Logger: s.logger, Metrics: s.registry,
+		Clock: monitor, Profile: c.profile.Name(), MaxTTL: longest, Logger: s.logger, Metrics: s.registry,
 	})
 	if err := s.log.Append(audit.Record{
 		Event: audit.Started, Detail: "server of trust domain " + c.TrustDomain,
@@ -132,6 +136,10 @@ func (s *replicaState) openAuthority(ctx context.Context) (err error) {
 	config.Idle = true
 	config.SavedKeys = c.Storage.SavedKeys()
 	config.CrossSign = c.Rotation.CrossSign
+	if standIn, ok := certManagerStandIn(); ok {
+		maxDuration, _ := standIn.Times()
+		config.Secrets = c.profile.ForSecrets(maxDuration)
+	}
 	s.authority, err = authority.Open(ctx, config)
 	// A key store that does not open stops the server only if the server then cannot sign.
 	if failed := s.keys.Err(); failed != nil && (err != nil || s.authority.Signing.InUse() == nil) {

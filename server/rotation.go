@@ -20,6 +20,7 @@ const migrationFloor = 2 * time.Second
 type rotationInputs struct {
 	distributor *distribute.Distributor
 	publisher   *publish.Publisher // nil if not configured
+	secrets     *secretRenewals    // nil if not configured
 	linkerd     planner.Linkerd    // optional
 	migration   *migrationChecks
 	names       planner.NamesInUse
@@ -53,6 +54,14 @@ func openRotation(s *replicaState, in rotationInputs) *controller.Manager {
 	if in.publisher != nil {
 		config.Publisher = in.publisher
 		config.Propagation = c.publishing.Floor()
+	}
+	if in.secrets != nil {
+		config.Secrets = in.secrets.Evidence
+		config.SecretPropagation = in.secrets.propagation
+		config.Names = func(f func(string, []string, string)) {
+			in.names(f)
+			in.secrets.Names(f)
+		}
 	}
 	m := controller.New(controller.Config{
 		Config: config, Replacement: c.Sources.replacement, Log: s.log, Logger: s.logger, Metrics: s.registry,

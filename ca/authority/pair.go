@@ -148,9 +148,7 @@ func (p *Pair) Allows(id trust.ID) error {
 // predecessor, because every client depends on them.
 func (p *Pair) As(id trust.ID) (*ca.Issuer, error) {
 	r := p.state.Rotation
-	_, _, inSecret := ca.SecretOf(id)
-	ours := id.Reserved() && !inSecret
-	moved := r != nil && r.Partial != nil && r.Phase == document.PhaseIssue && !ours && r.Gives(id)
+	moved := r != nil && r.Partial != nil && r.Phase == document.PhaseIssue && !ca.IsOwn(id) && r.Gives(id)
 	switch domain := id.Domain(); {
 	case domain == p.First.Domain() && !moved:
 		return p.First.Issuer, nil

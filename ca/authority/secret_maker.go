@@ -45,7 +45,7 @@ func (m *secretIssuerMaker) unavailable(state *document.DomainState, id string) 
 	case m.parent != nil:
 		return ""
 	case m.config.Parented:
-		return "the parent CA decides how long it lasts; an admin can raise that lifetime"
+		return "the parent CA decides how long it lasts; an admin can raise parent.lifetime, or the limit there"
 	}
 	return "the root's key is held elsewhere; an admin can import an issuer that lasts longer"
 }
@@ -90,7 +90,7 @@ func (m *secretIssuerMaker) request(
 	if err != nil {
 		return err
 	}
-	chain, err := m.parent(ctx, rootCert, csr, ttl)
+	chain, err := m.parent(ctx, csr, ttl)
 	if err != nil {
 		return err
 	}

@@ -48,10 +48,8 @@ type failedAttempt struct {
 	retry   time.Time
 }
 
-// SecretParent has a parent CA sign a CSR in DER under a root, and asks for a lifetime. It returns the unverified chain.
-type SecretParent func(
-	ctx context.Context, root *x509.Certificate, csr []byte, ttl time.Duration,
-) ([]*x509.Certificate, error)
+// SecretParent has a parent CA sign a CSR in DER, and asks for a lifetime. It returns the unverified chain.
+type SecretParent func(ctx context.Context, csr []byte, ttl time.Duration) ([]*x509.Certificate, error)
 
 // UseParent sets the source of the issuers of Secrets under external roots. Call it before Run.
 func (w *SecretRenewer) UseParent(p SecretParent) { w.maker.parent = p }
@@ -82,7 +80,9 @@ func (w *SecretRenewer) reconcile(ctx context.Context, now time.Time) time.Durat
 			delay = publishRetry
 		case next != nil && (current == nil || w.waited(current, next, now)):
 			err = cmp.Or(err, w.publish(ctx, doc, next, now))
-			delay = publishRetry
+			if now.Sub(next.Created) < secretsPatience {
+				delay = publishRetry
+			}
 		}
 	}
 	if _, waits := errors.AsType[*pendingError](err); err != nil && !waits && ctx.Err() == nil &&

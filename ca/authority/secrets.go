@@ -10,6 +10,7 @@ import (
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/replica"
+	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/pki"
@@ -55,12 +56,33 @@ func (s *Secrets) For(ctx context.Context, id trust.ID, current string) (SecretS
 		return SecretSigner{}, notReady(err)
 	}
 	signer, err := s.longest(ctx, doc, short)
+	if err == nil {
+		err = s.recordExpiry(ctx, doc, signer.Issuer)
+	}
 	if err != nil {
 		return SecretSigner{}, notReady(err)
 	}
 	signer.ID = id
 	signer.Roots = signer.Issuer.Bundle().All()
 	return signer, nil
+}
+
+// recordExpiry stores how long the certificates in this replica's log can last, before it signs one with i. The slack
+// keeps the writes rare.
+func (s *Secrets) recordExpiry(ctx context.Context, doc *document.Document, i *ca.Issuer) error {
+	longest := s.config.Secrets.MaxTTL()
+	until := clock.Earlier(time.Now().Add(longest), i.NotAfter())
+	if own := s.config.Own(doc); own != nil && !own.SecretsUntil.Before(until) {
+		return nil
+	}
+	return s.replica.ChangeQuietly(ctx, func(next *document.Document) error {
+		own := s.config.Own(next)
+		if own == nil || !own.SecretsUntil.Before(until) {
+			return replica.ErrUnchanged
+		}
+		own.SecretsUntil = until.Add(time.Until(until)/64 + time.Minute).UTC().Truncate(time.Second)
+		return nil
+	})
 }
 
 // issuerOfSVIDs returns the issuer that would sign for an ID if it were a workload's, and the ID in its trust domain.
@@ -100,7 +122,9 @@ func (s *Secrets) longest(ctx context.Context, doc *document.Document, short *ca
 		return SecretSigner{}, errors.New(why)
 	}
 	// The next change of the files may take a plugged-in key away. Its CRL is then kept only for the longest SVID.
-	if own := authorities.Get(document.KindIssuer, short.SKI()); own == nil || !own.HasKey() {
+	own := authorities.Get(document.KindIssuer, short.SKI())
+	// A rotation stores a plugged-in key only for a while.
+	if own == nil || !own.HasKey() || (s.config.Plugged != nil && !authorities.HasKeyOfRoot(root)) {
 		longest := MaxTTL(s.config.Profiles)
 		if end := time.Now().Add(longest); end.Before(short.NotAfter()) {
 			return SecretSigner{Issuer: short.Until(end), Limit: "the issuer is plugged in from files, and signs for at " +

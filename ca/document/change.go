@@ -28,6 +28,7 @@ func (s *DomainState) Taint(kind AuthorityKind, id string, now time.Time) {
 
 // DropRoot removes a root and the issuers that no other root certifies, and increments the bundle generation.
 func (s *DomainState) DropRoot(id string) {
+	s.stopSecretIssuersUnder(id)
 	s.keepUnderSigner(id)
 	s.Authorities = slices.DeleteFunc(s.Authorities, func(a Authority) bool { return a.RootID() == id })
 	s.Followed = s.Followed.retiring(id)

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust"
@@ -112,7 +113,7 @@ func (p *Predicate) Check(line []trust.Domain, now time.Time) error {
 		if err != nil {
 			return err
 		}
-		if !slices.Contains(line, id.Domain()) || id.Reserved() {
+		if !slices.Contains(line, id.Domain()) || ca.IsOwn(id) {
 			return fmt.Errorf("%s is not a workload identity in trust domain %s", id,
 				strings.Join(collect.Map(line, trust.Domain.String), " or "))
 		}

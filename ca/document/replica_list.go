@@ -25,6 +25,8 @@ type LogState struct {
 	// certificates of an earlier, longer MaxTTL have expired. See LastExpiry.
 	MaxTTL int64     `json:"maxTTL,omitempty"`
 	Until  time.Time `json:"until,omitzero"`
+	// SecretsUntil is when the certificates that it has signed for Secrets have expired, or somewhat later.
+	SecretsUntil time.Time `json:"secretsUntil,omitzero"`
 }
 
 // MaxReplicas limits the listed replicas, including those declared dead. At most store.MaxStatusRecords may be live.

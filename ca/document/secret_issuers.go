@@ -51,7 +51,19 @@ func (s *DomainState) StopSecretIssuers(now time.Time, stop func(*Authority) boo
 		if a.State == StateSecrets && stop(a) {
 			a.State = StateRetiring
 			a.Retired = new(now.UTC().Truncate(time.Second))
+			if cert, err := a.X509(); err == nil && cert.NotAfter.Before(now) { // it must not count as Lapsed
+				a.Retired = new(cert.NotAfter.UTC())
+			}
 		}
+	}
+}
+
+// stopSecretIssuersUnder retires the issuers of Secrets under a root that is about to be removed. They can then return
+// with the root or stay under its cross-certificate, like any retiring issuer. It leaves alone those under a root that
+// has not signed, which need no CRL.
+func (s *DomainState) stopSecretIssuersUnder(root string) {
+	if r := s.Rotation; r == nil || r.ToRoot != root || r.HasSigned() {
+		s.StopSecretIssuers(time.Now(), func(a *Authority) bool { return a.RootID() == root })
 	}
 }
 

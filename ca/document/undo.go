@@ -24,6 +24,7 @@ type Undo struct {
 // KeepForUndo copies the predecessor of the root rotation in progress, which is about to be removed.
 func (s *DomainState) KeepForUndo(until time.Time) {
 	r := s.Rotation
+	s.stopSecretIssuersUnder(r.FromRoot)
 	s.Undo = &Undo{Rotation: r.ID, Root: r.FromRoot, Issuer: r.FromIssuer, Successor: r.ToRoot, Until: until.UTC()}
 	for _, a := range s.Authorities {
 		if a.RootID() == r.FromRoot && a.State == StateRetiring {

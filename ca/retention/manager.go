@@ -14,6 +14,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/issuelog"
 	"github.com/chancery-project/chancery/ca/retention/usage"
@@ -149,7 +150,8 @@ func (m *Manager) checkDisks(now time.Time) {
 	var reject func(audit.Record) error
 	if full := m.Err(); full != nil {
 		reject = func(r audit.Record) error {
-			if r.Event == audit.Denied || r.Event == audit.JWT || (r.Event == audit.Intent && r.Profile == m.env.Profile) {
+			leaf := r.Profile == m.env.Profile || r.Profile == ca.SecretProfileName
+			if r.Event == audit.Denied || r.Event == audit.JWT || (r.Event == audit.Intent && leaf) {
 				return full
 			}
 			return nil

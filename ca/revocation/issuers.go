@@ -15,6 +15,7 @@ type issuerSet struct {
 	replaced string    // the last issuer under the root that this rotation removed
 	// retiring is the running rotation that has removed its old root from the bundle; nil if none has.
 	retiring *document.Rotation
+	undone   document.Authorities // the issuers that it has kept for an undo
 
 	restore    document.Import // the last one; zero if there was none
 	rootsSince time.Time       // see oldestRoot; set only with restore
@@ -31,6 +32,9 @@ func issuersOf(state *document.DomainState, restore *document.Import) (s issuerS
 	}
 	if r := state.Rotation; r != nil && r.Kind == document.KindRoot && r.Phase == document.PhaseRetire {
 		s.retiring = r
+		if u := state.Undo; u != nil && u.Root == r.FromRoot {
+			s.undone = u.Authorities
+		}
 	}
 	i := slices.IndexFunc(state.Past, func(p document.PastRotation) bool {
 		return p.Kind == document.KindRoot && p.Phase == document.PhaseRetire
@@ -67,7 +71,7 @@ func (s *issuerSet) underRetiringRoot(issuer string, issued time.Time) bool {
 		return false
 	}
 	predatesNewRoot := !r.Back && issued.Before(r.Started) && !s.mayBeLost(issued)
-	return issuer == r.FromIssuer || predatesNewRoot
+	return issuer == r.FromIssuer || predatesNewRoot || s.undone.Get(document.KindIssuer, issuer) != nil
 }
 
 // underRemovedRoot reports whether a certificate is known to be under a root that a finished rotation has removed.

@@ -125,7 +125,7 @@ func (p *Predicates) match(e *audit.Record, covers func(*document.Revocation) bo
 func (p *Predicates) matchNonSerial(e *audit.Record, covers func(*document.Revocation) bool) int {
 	id, err := trust.ParseID(e.SPIFFEID)
 	// CA certificates and the server's own match only by serial.
-	if err != nil || id.Reserved() || !slices.Contains(p.lineage, id.Domain()) {
+	if err != nil || ca.IsOwn(id) || !slices.Contains(p.lineage, id.Domain()) {
 		return -1
 	}
 	var byAccount []int

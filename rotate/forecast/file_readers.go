@@ -12,14 +12,15 @@ import (
 
 // delayFileReaders postpones a wait for readers in the phase reissue, if it has not begun, until the waits for
 // consumers have ended. It starts when the last files are written, and any of those consumers may be the one to write
-// them.
+// them. In distribute, the wait starts after those for Secrets.
 func (f *forecast) delayFileReaders() {
-	if !f.in(document.PhaseReissue) {
+	ofSecrets := func(w Wait) bool { return w.Phase == f.phase && w.Gate == phases.GateSecrets }
+	if !f.in(document.PhaseReissue) && !slices.ContainsFunc(f.Waits, ofSecrets) {
 		return
 	}
 	written := clock.Later(f.prompt, f.now)
 	for _, w := range f.Waits {
-		if w.Phase == f.phase && w.Gate == phases.GateConsumers {
+		if ofSecrets(w) || (w.Phase == f.phase && w.Gate == phases.GateConsumers && f.in(document.PhaseReissue)) {
 			written = clock.Later(written, w.Expected)
 		}
 	}

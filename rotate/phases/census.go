@@ -35,6 +35,7 @@ type programCensus struct {
 	state    *document.DomainState
 	now      time.Time
 	webhooks bool
+	secrets  int // how many there are
 
 	status  *replicaStatus
 	reports *phaseReports
@@ -43,7 +44,7 @@ type programCensus struct {
 func newProgramCensus(in *phaseInput) *programCensus {
 	return &programCensus{
 		doc: in.doc, state: in.state, now: in.now, webhooks: in.evidence.Webhooks, status: newReplicaStatus(in),
-		reports: newPhaseReports(in),
+		reports: newPhaseReports(in), secrets: countSecrets(in),
 	}
 }
 
@@ -86,6 +87,11 @@ func (pc *programCensus) outsideRisks(needs verifiers.Features) (all []Doubt) {
 		all = append(all, Doubt{Rejects: anyGo.Rejects != 0, Text: fmt.Sprintf("the Kubernetes API server, which calls "+
 			"the webhooks, %s; look up its goVersion (`kubectl version -o yaml`) in "+
 			"docs/integrations/verifiers.md", anyGo)})
+	}
+	// An issuer of SVIDs that is replaced under the same root does not change what most Secrets have.
+	if r := pc.state.Rotation; pc.secrets > 0 && (r == nil || r.Kind == document.KindRoot) {
+		all = append(all, Doubt{Text: fmt.Sprintf("each program that reads one of %s, or connects to one that does, %s",
+			text.Count(pc.secrets, "Secret"), unknown)})
 	}
 	for _, name := range slices.Sorted(maps.Keys(pc.doc.Federated)) {
 		if !pc.doc.Federated[name].Inherited() { // otherwise the parent's gate waits for it

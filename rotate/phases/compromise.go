@@ -50,9 +50,9 @@ func preempt(d *document.Document, td trust.Domain, now time.Time) {
 }
 
 // giveUpKeys taints the predecessor of r: its issuer, and also its root if stolen is KindRoot. It also gives up the
-// keys that were stored beside the stolen one: the retiring issuers under a generated root, the JWT keys and the keys
-// of pending requests. It must run for a repeated declaration too: the predecessor is already tainted then, but the
-// other keys may be new.
+// keys that were stored beside the stolen one: the issuers of Secrets, the retiring issuers under a generated root,
+// the JWT keys and the keys of pending requests. It must run for a repeated declaration too: the predecessor is already
+// tainted then, but the other keys may be new.
 func giveUpKeys(s *document.DomainState, r *document.Rotation, stolen document.AuthorityKind, now time.Time) {
 	if stolen == document.KindRoot {
 		s.Taint(document.KindRoot, r.FromRoot, now)
@@ -63,6 +63,11 @@ func giveUpKeys(s *document.DomainState, r *document.Rotation, stolen document.A
 			if a.Kind == document.KindIssuer && a.State == document.StateRetiring && a.RootID() == root.ID {
 				s.Taint(a.Kind, a.ID, now)
 			}
+		}
+	}
+	for _, a := range s.Authorities {
+		if a.State == document.StateSecrets && a.RootID() == r.FromRoot {
+			s.Taint(a.Kind, a.ID, now)
 		}
 	}
 	for _, k := range s.JWTKeys.Published() {

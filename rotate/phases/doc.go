@@ -63,6 +63,7 @@
 //
 //	replicas    servers: every live replica has applied the phase's document, so none serves the old bundle
 //	consumers   agents, proxies and clients: every live replica's record covers the phase, and no consumer lags
+//	secrets     readers of cert-manager's Secrets: each ca.crt has the new root, and so has each caBundle with the old one
 //	stragglers  consumers known only to a dead replica: its certificates have expired
 //	readers     readers of published roots: Evidence.Floor has passed since all replicas and copies had the roots;
 //	            programs that poll files: Evidence.Polling has passed since the last unconfirmed files had them
@@ -82,7 +83,8 @@
 // leaves can then only shrink, and the gates of reissue wait until it is empty:
 //
 //	consumers   no record that covers the phase lists a consumer with an unexpired leaf of the predecessor
-//	readers     programs that poll files: both times have passed since the last unconfirmed files got a new leaf
+//	secrets     no Secret has an unexpired leaf under the old root
+//	readers     programs that poll files: both times have passed since the last such files or Secrets got a new leaf
 //	stragglers  the leaves that only a dead replica knew of have expired
 //	wait        Rotation.NotBefore has passed, unless every replica is accounted for
 //	issuers     each downstream server has reported that its own gates pass, or its issuers have expired
@@ -127,6 +129,6 @@
 // are declared late, replaced files whose key is kept or lost, holds for failures, and undo. TestMutants checks that
 // the model detects a defect in each of those. TestInvariants4And5AcrossAHierarchy and TestMutantsOfAHierarchy do the
 // same for a parent with one or two downstream CAs, with late messages, partitions, deadlines and successive rotations.
-// They also check that a downstream CA can catch up from every state. The models have no Linkerd proxies, SPIRE, probes
-// or expiring issuers, which have separate tests.
+// They also check that a downstream CA can catch up from every state. The models have no Linkerd proxies, SPIRE, probes,
+// Secrets or expiring issuers, which have separate tests.
 package phases

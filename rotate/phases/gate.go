@@ -37,6 +37,9 @@ const GateParent = "parent"
 // the successor's root and CRL. In reissue, they must have no certificates under the old root.
 const GateSiblings = "siblings"
 
+// GateSecrets extends both invariants to the certificates that cert-manager keeps in Secrets, and to the caBundles.
+const GateSecrets = "secrets"
+
 // GateSPIRE holds a root rotation until the workloads of a followed SPIRE deployment are ready for it.
 const GateSPIRE = "spire"
 
@@ -60,6 +63,7 @@ type Gate struct {
 	Until      time.Time // when it passes at the latest if nothing changes; zero if unknown
 	omitted    int       // lines that were left out of Waiting
 	rejected   bool      // it waits for consumers that are known to reject the successor
+	outdated   bool      // see SecretsReport.Outdated
 	responding bool      // it waits for a connected downstream server or sibling
 
 	waits    []wait.Wait // Waiting in structured form; see completeWaits

@@ -8,6 +8,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/document/wait"
 	"github.com/chancery-project/chancery/ca/statusrecord"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/text"
 )
 
@@ -27,6 +28,7 @@ type readersGate struct {
 	pollingTime   time.Duration // Evidence.Polling
 	staleCopies   []string      // Evidence.Unpublished
 	loadingCRLs   bool
+	inSecrets     bool // the rotation changes Secrets, which programs read as files
 
 	reports *phaseReports
 }
@@ -36,6 +38,7 @@ func newReadersGate(in *phaseInput) *readersGate {
 		doc: in.doc, state: in.state, rotation: in.rotation, goal: in.goal, now: in.now,
 		statusRecords: in.evidence.StatusRecords, floor: in.evidence.Floor, pollingTime: in.evidence.Polling,
 		staleCopies: in.evidence.Unpublished, loadingCRLs: in.evidence.LoadingCRLs, reports: newPhaseReports(in),
+		inSecrets: in.rotation.Kind == document.KindRoot && countSecrets(in) > 0,
 	}
 }
 
@@ -142,12 +145,12 @@ func (rg *readersGate) followsFiles() bool {
 // hasUnconfirmedFiles reports whether any consumer writes files whose use nothing confirms. It also counts the records
 // of live replicas that do not cover the phase yet.
 func (rg *readersGate) hasUnconfirmedFiles() bool {
-	return rg.reports.hasFiles(wait.FilesPresent) || ReportsFiles(rg.doc, rg.statusRecords)
+	return rg.inSecrets || rg.reports.hasFiles(wait.FilesPresent) || ReportsFiles(rg.doc, rg.statusRecords)
 }
 
 // recordSpread sets Rotation.Spread once the readers can get what the phase requires, and reports whether it changed s.
-// The document keeps that time, so renewals, new consumers and restarts do not move it. Only files that turn out to lag
-// clear it.
+// The document keeps that time, so renewals, new consumers and restarts do not move it. Only files and Secrets that turn
+// out to lag clear it.
 func (rg *readersGate) recordSpread(s *document.DomainState, gates []Gate) bool {
 	passed := func(name string) bool {
 		return slices.ContainsFunc(gates, func(g Gate) bool { return g.Name == name && g.Passed })
@@ -163,10 +166,11 @@ func (rg *readersGate) recordSpread(s *document.DomainState, gates []Gate) bool 
 	// The gate consumers also ends the wait for a record that cannot change, as that of a dead replica.
 	written := !followsFiles || passed(GateConsumers) ||
 		(!rg.reports.hasSilentReplica() && !rg.reports.hasFiles(wait.FilesPending))
+	secrets := collect.Find(gates, func(g Gate) bool { return g.Name == GateSecrets && !g.Passed })
 	switch started := !rg.rotation.Spread.IsZero(); {
-	case !started && published && written:
+	case !started && published && written && secrets.Name == "":
 		s.Rotation.Spread = rg.now.UTC()
-	case started && !written && rg.reports.hasFiles(wait.FilesOld):
+	case started && (secrets.outdated || (!written && rg.reports.hasFiles(wait.FilesOld))):
 		s.Rotation.Spread = time.Time{}
 	default:
 		return false

@@ -31,12 +31,13 @@ func gatesOf(in *phaseInput) []Gate {
 	stragglers := newStragglersGate(in).evaluate
 	issuers := newIssuersGate(in).evaluate
 	verifiers := newVerifiersGate(in).evaluate
+	secrets := secretsGate(in)
 	parent := newParentGate(in).evaluate
 	switch in.rotation.Phase {
 	case document.PhasePrepare:
 		all = []Gate{successor()}
 	case document.PhaseDistribute:
-		all = []Gate{successor(), replicas(), restarts(), consumers(), readers(), stragglers(), issuers(),
+		all = []Gate{successor(), replicas(), restarts(), consumers(), secrets, readers(), stragglers(), issuers(),
 			newSpireGate(in).hasRoot(), verifiers(), newChainGate(in).evaluate(), parent(), siblingsGate(in)}
 	case document.PhaseIssue:
 		all = []Gate{successor(), shareGate(in.rotation), verifiers()}
@@ -46,11 +47,11 @@ func gatesOf(in *phaseInput) []Gate {
 	case document.PhaseActivate:
 		all = []Gate{successor(), replicas()}
 	case document.PhaseReissue:
-		all = []Gate{successor(), restarts(), consumers(), readers(), stragglers(), newWaitGate(in).evaluate(),
-			filesGate(in), issuers(), newSpireGate(in).leftRoot(), verifiers(), tokensGate(in), parent(),
-			siblingsGate(in)}
+		all = []Gate{successor(), restarts(), consumers(), secrets, readers(), stragglers(),
+			newWaitGate(in).evaluate(), filesGate(in), issuers(), newSpireGate(in).leftRoot(), verifiers(),
+			tokensGate(in), parent(), siblingsGate(in)}
 	case document.PhaseRetire:
-		all = []Gate{replicas(), restarts(), consumers(), stragglers(), issuers()}
+		all = []Gate{replicas(), restarts(), consumers(), secrets, stragglers(), issuers()}
 	default: // written by a newer version: never advance
 		all = []Gate{{Name: GateSuccessor, Waiting: []string{fmt.Sprintf("phase %.40q is unknown to this version",
 			in.rotation.Phase)}}}

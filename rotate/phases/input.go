@@ -32,6 +32,8 @@ type Evidence struct {
 	// Siblings returns the gate of that name, from the reports of the other CAs under the same roots, and whether it
 	// waits for one that answers and may finish within seconds. It may be nil.
 	Siblings func(*document.DomainState, time.Time) (_ Gate, responding bool)
+	// Secrets is nil unless the CA signs certificates in Secrets.
+	Secrets Secrets
 	// Webhooks is set if a Kubernetes API server calls the servers, and so verifies their chain.
 	Webhooks bool
 	// ReissueTime is how long agents are given to replace all their SVIDs in an urgent rotation.

@@ -33,6 +33,7 @@ func Risk(p document.Phase, gate string) string {
 				"certificates",
 			GateConsumers:  "lagging consumers reject certificates of the new root or issuer",
 			GateReaders:    "lagging readers reject certificates of the new root or issuer",
+			GateSecrets:    "the readers of lagging Secrets and caBundles reject certificates of the new root",
 			GateStragglers: "consumers known only to a dead server may reject certificates of the new root or issuer",
 			GateIssuers:    "workloads of downstream servers reject certificates under the new root until they trust it",
 			GateParent:     early,
@@ -55,6 +56,7 @@ func Risk(p document.Phase, gate string) string {
 		document.PhaseReissue: {
 			GateConsumers:  "lagging consumers present certificates that all peers reject",
 			GateReaders:    "programs that have not read their new files present certificates that all peers reject",
+			GateSecrets:    "lagging Secrets have certificates that all peers reject",
 			GateStragglers: "consumers known only to a dead server may present certificates that all peers reject",
 			GateIssuers:    "all peers reject the certificates of downstream servers until those have a new issuer",
 			GateParent:     "this cluster rejects the certificates that other clusters still have under the old root",
@@ -66,6 +68,7 @@ func Risk(p document.Phase, gate string) string {
 		},
 		document.PhaseRetire: {
 			GateReplicas: retire, GateConsumers: retire, GateStragglers: retire,
+			GateSecrets:  "the readers of lagging Secrets keep trusting the old root until those are renewed",
 			GateIssuers:  "lagging downstream servers keep trusting the old root until they catch up",
 			GateRestarts: "Linkerd proxies keep trusting the old root until their pods restart",
 		},

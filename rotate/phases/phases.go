@@ -99,4 +99,4 @@ func skipAbsent(in *phaseInput, s *document.DomainState, gates []Gate) []Action 
 }
 
 // gatesOfAbsent are the gates that may wait for absent consumers.
-var gatesOfAbsent = []string{GateConsumers, GateStragglers, GateIssuers, GateVerifiers}
+var gatesOfAbsent = []string{GateConsumers, GateStragglers, GateIssuers, GateVerifiers, GateSecrets}

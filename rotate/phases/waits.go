@@ -15,6 +15,7 @@ var awaited = map[string]string{
 	GateWait: "earlier certificates", GateFiles: "the plugged-in files", GateShare: "the share",
 	GateIssuers: "downstream servers", GateRestarts: "Linkerd proxies", GateChain: "the new chain",
 	GateTokens: "JWT-SVIDs", GateParent: "the parent CA", GateSiblings: "sibling CAs", GateSPIRE: "SPIRE",
+	GateSecrets: "certificates in Secrets",
 }
 
 // remedies has the safe remedy for the waits of each gate.
@@ -34,6 +35,7 @@ var remedies = map[string]string{
 	GateParent:     "run `chancery rotate status` at the parent CA",
 	GateSiblings:   "run `chancery rotate status` at those CAs, and start a rotation where there is none",
 	GateSPIRE:      "let SPIRE follow",
+	GateSecrets:    "check the server's access to the API server with `chancery doctor`",
 }
 
 // Complete fills in the subject and the remedies of a wait that has none of its own.

@@ -8,6 +8,7 @@ import (
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/document/wait"
 	"github.com/chancery-project/chancery/ca/statusrecord"
 	"github.com/chancery-project/chancery/rotate/phases"
 	"github.com/chancery-project/chancery/trust"
@@ -45,6 +46,9 @@ type Config struct {
 	// Propagation is how long roots published in Kubernetes take to reach pods. It raises Floor, unless the old root
 	// is stolen or has a deadline.
 	Propagation time.Duration
+	// SecretPropagation is how long a changed Secret takes to reach its readers. It raises Floor in the same way, but only
+	// in a rotation of the root, and only if there are Secrets.
+	SecretPropagation time.Duration
 	// MigrationFloor raises Floor in a migration, for the policies and secure naming that must name the new domain first.
 	MigrationFloor time.Duration
 	// AwaitsPolling is set if no admin has decided on Floor. Programs that poll their files then get their own wait.
@@ -69,6 +73,7 @@ type Config struct {
 	Consumers    Consumers
 	FileCRLs     FileCRLs
 	Linkerd      Linkerd
+	Secrets      Secrets
 	Server       Server
 	Names        NamesInUse
 	DerivesNames func() bool // SVIDs get derived common names
@@ -118,6 +123,13 @@ type Consumers interface {
 // Linkerd is the cluster that has Linkerd proxies.
 type Linkerd interface {
 	LinkerdHolders() ([]phases.LinkerdTrust, error) // see phases.Evidence.LinkerdTrust
+}
+
+// Secrets knows the certificates that cert-manager keeps in Secrets.
+type Secrets interface {
+	phases.Secrets
+	// Foresee returns how long it takes to renew all Secrets once, and the waits for those that would delay a rotation.
+	Foresee(urgent, theft bool, now time.Time) (time.Duration, []wait.Wait)
 }
 
 // Server knows what names a trust domain outside the authority document: the config, policies and agents.

@@ -54,6 +54,9 @@ func (ga *Gatherer) evidence() phases.Evidence {
 	if c.Linkerd != nil {
 		e.LinkerdTrust = c.Linkerd.LinkerdHolders
 	}
+	if c.Secrets != nil {
+		e.Secrets = c.Secrets
+	}
 	if c.Siblings != nil {
 		e.Siblings = c.Siblings.Gate
 	}

@@ -64,6 +64,7 @@ func (ol *outliner) outline(doc *document.Document, q Request, now time.Time) (P
 		}
 	}
 	ol.planFileReaders(p.Phases, doc, q, now)
+	ol.readers.planSecrets(p.Phases, q, now)
 	if q.Migrate != nil {
 		ol.planTokens(p.Phases, doc)
 	}

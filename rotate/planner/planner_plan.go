@@ -42,7 +42,8 @@ func (pl *Planner) Plan(q Request) (Plan, error) {
 	p.Notes = append(p.Notes, pl.algorithms.keyTypeNotes(doc, q)...)
 	pl.algorithms.addToPlan(&p, doc, q, now)
 	for _, w := range pl.Prospects.Prospect(q).Later { // for callers that read only the notes
-		if w.Lasts == 0 {
+		// A Secret that delays several phases needs only one note.
+		if w.Lasts == 0 && (w.Gate != phases.GateSecrets || !slices.Contains(p.Notes, w.Why)) {
 			p.Notes = append(p.Notes, w.Why)
 		}
 	}

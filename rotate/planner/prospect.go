@@ -101,7 +101,7 @@ func (pr *Prospects) laterWaits(doc *document.Document, q Request, now time.Time
 			text.Duration(ttl)).Lasts = ttl + phases.GateMargin
 	}
 	if q.replacesRoot() {
-		f = append(f, pr.outsideWaits(doc, q, now)...)
+		f = slices.Concat(f, pr.outsideWaits(doc, q, now), pr.readers.secretWaits(q, now))
 	}
 	return f
 }

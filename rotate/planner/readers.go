@@ -25,12 +25,21 @@ func (rd *Readers) floor(reason document.Reason) readersTime {
 	return configured.atLeast(readersTime{rd.config.Propagation, "the kubelet's delay"})
 }
 
-// floorOf is floor, raised for a migration.
+// floorOf is floor, raised for a migration and for Secrets.
 func (rd *Readers) floorOf(q Request) readersTime {
+	floor := rd.floor(q.Reason)
 	if q.Migrate != nil {
-		return rd.floor(q.Reason).atLeast(readersTime{rd.config.MigrationFloor, "a migration's minimum"})
+		floor = floor.atLeast(readersTime{rd.config.MigrationFloor, "a migration's minimum"})
 	}
-	return rd.floor(q.Reason)
+	if q.Reason != document.ReasonCompromised && rd.changesSecrets(q) {
+		floor = floor.atLeast(readersTime{rd.config.SecretPropagation, "the kubelet's delay"})
+	}
+	return floor
+}
+
+// changesSecrets reports whether the rotation of a request changes Secrets, which programs read like any other files.
+func (rd *Readers) changesSecrets(q Request) bool {
+	return rd.config.Secrets != nil && q.replacesRoot() && rd.config.Secrets.Count() > 0
 }
 
 // pollingTime returns how long a program that polls its files may need to read them, or 0 if an admin has set the
@@ -44,7 +53,7 @@ func (rd *Readers) pollingTime() time.Duration {
 
 // pollingWait returns the polling time if the rotation of a request would wait for it, and otherwise 0.
 func (rd *Readers) pollingWait(doc *document.Document, q Request, now time.Time) time.Duration {
-	if rd.pollingTime() == 0 || !q.isPlanned() || !rd.hasUnconfirmedFiles(doc, now) {
+	if rd.pollingTime() == 0 || !q.isPlanned() || !(rd.changesSecrets(q) || rd.hasUnconfirmedFiles(doc, now)) {
 		return 0
 	}
 	return rd.pollingTime()
@@ -53,7 +62,8 @@ func (rd *Readers) pollingWait(doc *document.Document, q Request, now time.Time)
 // fileReadersTime returns how long the floor holds reissue, or 0 if it does not.
 func (rd *Readers) fileReadersTime(doc *document.Document, q Request, now time.Time) readersTime {
 	floor := rd.floorOf(q)
-	if floor.length <= 0 || !q.isPlanned() || !q.replacesRoot() || !rd.hasUnconfirmedFiles(doc, now) {
+	if floor.length <= 0 || !q.isPlanned() || !q.replacesRoot() ||
+		!(rd.changesSecrets(q) || rd.hasUnconfirmedFiles(doc, now)) {
 		return readersTime{}
 	}
 	return floor

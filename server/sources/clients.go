@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"time"
 
 	"github.com/chancery-project/chancery/ca/parent/certmanager"
 	"github.com/chancery-project/chancery/ca/parent/cfssl"
@@ -49,6 +50,17 @@ func (p *parentClients) Sign(ctx context.Context, der []byte) ([]*x509.Certifica
 		return nil, err
 	}
 	return parent.Sign(ctx, der)
+}
+
+// signFor is Sign with another lifetime than the configured one. It implements authority.SecretParent.
+func (p *parentClients) signFor(ctx context.Context, der []byte, ttl time.Duration) ([]*x509.Certificate, error) {
+	settings := *p.settings
+	settings.lifetime = ttl
+	chain, err := renewal.SignOnce(ctx, &parentClients{settings: &settings, env: p.env}, der)
+	if err != nil {
+		return nil, fmt.Errorf("parent %s: %s", settings.kind, renewal.Shorten(err))
+	}
+	return chain, nil
 }
 
 // Abandon withdraws a request from a parent that keeps unanswered ones.

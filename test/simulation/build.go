@@ -81,6 +81,9 @@ func (s *sim) build() {
 func (s *sim) newSite(name, domain string, replicas int) *site {
 	c := &site{CA: s.newCA(name, domain, replicas), sources: map[string]*world.Source{}, configs: map[string]string{}}
 	s.sites = append(s.sites, c)
+	if s.layout.Secrets && name != "peer" {
+		c.addSecrets()
+	}
 	return c
 }
 

@@ -96,6 +96,7 @@ type withdrawal struct {
 	holder    *workload           // of a certificate
 	site      *site               // where the command ran
 	since     time.Time
+	inSecret  bool // it is the certificate of a Secret, and holder is the pod of its site
 	imported  bool // it is the peer's root, and an import has withdrawn it
 	confirmed bool // the command exited with 0, and promises that workloads reject it now
 
@@ -275,6 +276,8 @@ func (s *sim) bansAcceptedBy(w *workload) (all []violation) {
 	for _, b := range s.withdrawals {
 		if b.chain != nil && time.Now().After(b.chain[0].NotAfter) {
 			continue
+		} else if b.inSecret && w.federatedWith(b.holder) { // a peer gets no CRLs
+			continue
 		}
 		accepts, rejects := b.acceptedBy(w)
 		acceptedLast, seen := b.accepts[w]
@@ -355,4 +358,5 @@ func (s *sim) observe() {
 	s.observePollers()
 	s.observeCross()
 	s.observeHandovers()
+	s.observeSecrets()
 }

@@ -95,6 +95,11 @@ var Exceptions = []Exception{{
 	Says: "The consumers that lag may then reject their peers", Told: `"overrides": \[\s*\{`,
 	covers: func(_ *sim, v violation) bool { return v.lacksTrust() },
 }, {
+	// It excuses nothing between workloads. See secretsMayBreak.
+	Name: skippedSecret, Page: "docs/operate/rotation.md", Says: "The programs that use a skipped Secret",
+	Told:   `"overrides": \[\s*\{`,
+	covers: func(*sim, violation) bool { return false },
+}, {
 	Name: "peer that cannot fetch", Page: "docs/operate/outages.md", Says: "Workloads trust its last bundle",
 	covers: func(s *sim, v violation) bool {
 		return v.verifier.site.Name == "peer" && v.verifier != v.prover && v.reason != again &&

@@ -16,7 +16,8 @@ import (
 func (s *sim) startFromOldFormat(c *site, args []string) bool {
 	format, err := strconv.Atoi(args[0])
 	s.Check(err)
-	if s.disturbed(c) || keyChoices[s.layout.Keys].jwt != "" { // the servers might not start again, or have ES384 keys
+	// The servers might not start again, or the state has what an old format cannot.
+	if s.disturbed(c) || keyChoices[s.layout.Keys].jwt != "" || s.layout.Secrets {
 		return false
 	}
 	s.stopServers(c)

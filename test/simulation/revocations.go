@@ -1,6 +1,7 @@
 package simulation
 
 import (
+	"crypto/x509"
 	"slices"
 	"strconv"
 	"time"
@@ -190,9 +191,10 @@ func (s *sim) revokeNode(args []string) bool {
 }
 
 func (s *sim) revokeAll(c *site, _ []string) bool {
+	secrets := s.secretsOf(c, func(*x509.Certificate) bool { return true })
 	r, _ := s.revoke(c, s.hasNewRevocation(c), func(w *workload) bool { return w.site.follows(c) },
 		"revoke", "--issued-before", time.Now().Add(time.Second).UTC().Format(time.RFC3339))
-	return r.stored()
+	return s.withdrawSecrets(secrets, r)
 }
 
 func uidSelector(uid uint32) string { return "uid:" + strconv.Itoa(int(uid)) }

@@ -39,6 +39,7 @@ type Layout struct {
 	Programs       bool          // each machine has a TLS listener with a probe
 	Writers        bool          // the machines' workloads acknowledge what they get
 	Pollers        bool          // they write files instead, which a program polls
+	Secrets        bool          // each CA under main's roots has a cert-manager with three Certificates
 }
 
 func (l *Layout) flags() *flag.FlagSet {
@@ -56,6 +57,7 @@ func (l *Layout) flags() *flag.FlagSet {
 	f.BoolVar(&l.Programs, "programs", false, "")
 	f.BoolVar(&l.Writers, "writers", false, "")
 	f.BoolVar(&l.Pollers, "pollers", false, "")
+	f.BoolVar(&l.Secrets, "secrets", false, "")
 	return f
 }
 

@@ -51,6 +51,7 @@ func (s *sim) settle() {
 		if !progress { // a step may be refused until a rotation has ended
 			left = append(left, s.followRemedies()...)
 		}
+		left = append(left, s.unsettledSecrets()...)
 		if s.failed() || len(left) == 0 {
 			return
 		}

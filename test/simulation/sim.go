@@ -78,13 +78,15 @@ type sim struct {
 	withdrawals   []*withdrawal
 	dormant       []withdrawal // of SVIDs under earlier roots, which matter again after an undo
 
-	crossSigner map[string]string // by the ID of each root whose cross-certificate an SVID has carried
-	crossChosen []string          // the IDs of the roots whose cross-certificates the operator has resumed
-	standing    map[violation]*standing
-	overlaps    overlaps
-	turn        int // selects the replica that commands try first
-	names       int // of generated names
-	tick        *time.Ticker
+	crossSigner    map[string]string // by the ID of each root whose cross-certificate an SVID has carried
+	crossChosen    []string          // the IDs of the roots whose cross-certificates the operator has resumed
+	standing       map[violation]*standing
+	distrusted     map[distrust]*standing
+	blockedSecrets bool // the identity of a Secret has been revoked
+	overlaps       overlaps
+	turn           int // selects the replica that commands try first
+	names          int // of generated names
+	tick           *time.Ticker
 }
 
 // start is when every run begins. A restore on a new machine takes its version from the clock, which must be plausible.
@@ -98,6 +100,7 @@ func play(t *testing.T, main Main, job Job, save func(Result)) {
 	keys := newKeySteps(job.Seed)
 	shared := newSharingSteps(job.Seed)
 	revocations := newRevocationSteps(job.Seed)
+	secrets := secretSteps{rand.New(rand.NewPCG(job.Seed, 59))}
 	if job.Script != "" {
 		var err error
 		if script, err = ParseScript(job.Script); err != nil {
@@ -111,6 +114,7 @@ func play(t *testing.T, main Main, job Job, save func(Result)) {
 		script.Layout.Keys = chooseKeys(job.Seed)
 		script.Layout.Programs = more.programs
 		script.Layout.Undeclared = revocations.undeclared
+		script.Layout.Secrets = hasSecrets(job.Seed)
 	}
 	world.Run(t, func(w *world.World) {
 		w.AgentExtensions = extensions.Agent()
@@ -160,7 +164,7 @@ func play(t *testing.T, main Main, job Job, save func(Result)) {
 			takeAll(revocations.first(s))
 		}
 		for s.result.Operations < job.Operations && !s.failed() {
-			for _, next := range append(streams, revocations.next) {
+			for _, next := range append(streams, revocations.next, secrets.next) {
 				takeAll(next(s))
 			}
 		}

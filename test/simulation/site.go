@@ -41,6 +41,9 @@ type site struct {
 	rotation rotationStatus // the last that a command returned
 	agents   []*world.Agent
 
+	certManager    *world.CertManager // nil if it signs no Secrets
+	secretsChecked string             // the ID of the last rotation that checkSecretsAfterRotation has seen
+
 	roots     rootIDs // as of rootsRead
 	rootsRead time.Time
 	polled    time.Time // when checkLeases last read its status
@@ -102,6 +105,7 @@ func (s *sim) refresh(c *site) bool {
 	}
 	c.rotation = now
 	s.checkUndo(c)
+	s.checkSecretsAfterRotation(c)
 	return true
 }
 

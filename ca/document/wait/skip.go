@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// Skip names consumers that a rotation does not wait for: "exited", "node NAME", "machine NAME", "consumer ID" or
-// "id PATH".
+// Skip names consumers that a rotation does not wait for: "exited", "node NAME", "machine NAME", "consumer ID",
+// "id PATH", "certificate NAMESPACE/NAME" or, for all Certificates of a namespace, "certificate NAMESPACE".
 //
 // It is stored as an override of the gate "skip " followed by that text. A server that does not know a kind of skip
 // keeps the override and ignores it, so it only waits longer.
@@ -23,13 +23,14 @@ const AbsentConsumers Skip = "absent"
 // SkipRisk is what skipped consumers may suffer.
 const SkipRisk = "may reject its peers, and be rejected by them, until it has the new roots and a new SVID"
 
-const gatePrefix, identityPrefix = "skip ", "id "
+const gatePrefix, identityPrefix, certificatePrefix = "skip ", "id ", "certificate "
 
 const maxSkipLength = 410
 
 // validSkip admits only text that is safe to paste into a shell, such as "node east/worker-1", "consumer
 // 00000000deadbeef" or "id /ns/shop/sa/cart".
-var validSkip = regexp.MustCompile(`^(exited|(node|machine) \w[\w./:@-]*|consumer [0-9a-f]{16}|id (/[\w.-]+)+)$`)
+var validSkip = regexp.MustCompile(`^(exited|(node|machine) \w[\w./:@-]*|consumer [0-9a-f]{16}|id (/[\w.-]+)+|` +
+	`certificate [a-z0-9][a-z0-9-]*(/[a-z0-9][a-z0-9.-]*)?)$`)
 
 // maxWorkload is the length at which agents cut the name of a workload.
 const maxWorkload = 200
@@ -50,6 +51,9 @@ func IdentityOf(workload string) Skip {
 
 // Consumer skips a client, an agent with all that it serves, or one consumer of an agent.
 func Consumer(id uint64) Skip { return Skip(fmt.Sprintf("consumer %016x", id)) }
+
+// Certificate skips the Secret of a cert-manager Certificate, given as NAMESPACE/NAME, or those of a whole NAMESPACE.
+func Certificate(name string) Skip { return Skip(certificatePrefix + name) }
 
 // Covering returns every skip that would cover a whole agent or client. node has the form CLUSTER/NAME, and can be
 // skipped with or without the cluster. node and machine may be empty.
@@ -74,6 +78,9 @@ func (s Skip) String() string {
 	}
 	if path, is := strings.CutPrefix(string(s), identityPrefix); is {
 		return "the disconnected consumers of " + path
+	}
+	if name, is := strings.CutPrefix(string(s), certificatePrefix); is && !strings.Contains(name, "/") {
+		return "the Certificates of namespace " + name
 	}
 	return string(s)
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/parent"
+	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/pki"
 )
@@ -144,15 +145,20 @@ func (r *Renewer) abandonDiscarded(ctx context.Context) {
 	}
 }
 
-// abandon withdraws a request, also while the server stops.
-func (r *Renewer) abandon(ctx context.Context, from Parent, der []byte) {
+// withdraw withdraws a request from a parent that keeps it, also while the server stops.
+func withdraw(ctx context.Context, from Parent, der []byte) error {
 	p, ok := from.(keeper)
 	if !ok {
-		return
+		return nil
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), abandonTimeout)
 	defer cancel()
-	if err := p.Abandon(ctx, der); err != nil {
+	return p.Abandon(ctx, der)
+}
+
+// abandon withdraws a request, and logs a failure.
+func (r *Renewer) abandon(ctx context.Context, from Parent, der []byte) {
+	if err := withdraw(ctx, from, der); err != nil {
 		r.config.Logger.Warn("cannot withdraw a request whose key was discarded", "parent", r.config.Name, "reason", Shorten(err))
 	}
 }
@@ -195,4 +201,22 @@ func sign(ctx context.Context, p Parent, der []byte) ([]*x509.Certificate, error
 		err = errUnfit{errNoCertificate}
 	}
 	return chain, err
+}
+
+// SignOnce submits a request whose key is discarded after an error, and withdraws the request then. It returns once the
+// certificate is valid.
+func SignOnce(ctx context.Context, p Parent, der []byte) ([]*x509.Certificate, error) {
+	chain, err := sign(ctx, p, der)
+	if err != nil {
+		return nil, errors.Join(err, withdraw(ctx, p, der))
+	}
+	awaitValidity(ctx, chain[0])
+	return chain, nil
+}
+
+// awaitValidity waits for a new certificate's NotBefore. Clocks differ by seconds, and not every parent backdates.
+func awaitValidity(ctx context.Context, c *x509.Certificate) {
+	if ahead := time.Until(c.NotBefore); ahead > 0 && ahead <= maxAhead {
+		clock.Sleep(ctx, ahead+time.Second)
+	}
 }

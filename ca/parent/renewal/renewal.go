@@ -428,10 +428,7 @@ func (r *Renewer) request(ctx context.Context, root authority.ExternalRoot, prev
 	if !previous {
 		r.recordResponse(chain, der)
 	}
-	// Clocks differ by seconds, and not every parent backdates.
-	if ahead := time.Until(chain[0].NotBefore); ahead > 0 && ahead <= maxAhead {
-		clock.Sleep(ctx, ahead+time.Second)
-	}
+	awaitValidity(ctx, chain[0])
 	if err = r.checkRoot(root, chain); err == nil {
 		err = r.worthTaking(root, chain, time.Now())
 	}

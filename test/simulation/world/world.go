@@ -34,13 +34,14 @@ type World struct {
 	DNS      Switch           // of the name server
 	APIClock *clocktest.Clock // dates the pods' tokens
 
-	log      tail
-	network  sockets
-	standIns sync.Map // of func(*Host) any, by the name that a config gives
-	tokens   tokens
-	hosts    []*Host
-	closers  []func() // run after all programs have stopped
-	count    int      // of the addresses in use
+	log          tail
+	network      sockets
+	standIns     sync.Map // of func(*Host) any, by the name that a config gives
+	certManagers sync.Map // the *CertManager of each *Host that has had one
+	tokens       tokens
+	hosts        []*Host
+	closers      []func() // run after all programs have stopped
+	count        int      // of the addresses in use
 }
 
 // Run runs a test in a new world. It stops the world's programs at the end.

@@ -124,9 +124,11 @@ func (s *Server) assembleRotation() *migrationChecks {
 	}
 	migration.uses = append(migration.uses, s.hooks.FormerUses...)
 	migration.breaks = append(migration.breaks, s.hooks.MigrationBreaks...)
+	s.secrets = openSecrets(state, s.distributor, s.certificates)
 	// The functions below use components that are opened later, but before anything runs.
 	s.rotation = openRotation(state, rotationInputs{
 		distributor: s.distributor, publisher: s.publisher, linkerd: s.hooks.Linkerd, migration: migration,
+		secrets: s.secrets,
 		names: func(f func(string, []string, string)) {
 			s.registrations.Names(f)
 			s.names.Names(f)

@@ -35,6 +35,9 @@ func (s *Server) components() []Component {
 	if s.signer != nil {
 		all = append(all, s.signer.Run)
 	}
+	if s.secrets != nil {
+		all = append(all, s.secrets.Run)
+	}
 	if s.certificates != nil {
 		all = append(all, s.certificates.Run, s.certIssuer.Run)
 	}

@@ -137,12 +137,12 @@ func (t Tenant) ownsShort(name string) bool {
 	return true
 }
 
-// isShort reports whether a name has one label, is in the namespace without ".svc", or abbreviates another name that
-// the request has and the namespace owns.
+// isShort reports whether a name has one label, is the local host's, is in the namespace without ".svc", or abbreviates
+// another name that the request has and the namespace owns.
 func (t Tenant) isShort(name string, asked []string) bool {
 	abbreviates := func(long string) bool { return strings.HasPrefix(long, name+".") && t.owns(long) }
 	return !t.owns(name) && (!strings.Contains(name, ".") || strings.HasSuffix(name, "."+t.namespace) ||
-		name == "localhost.localdomain" || slices.ContainsFunc(asked, abbreviates))
+		hostname.IsLoopback(name) || name == "localhost.localdomain" || slices.ContainsFunc(asked, abbreviates))
 }
 
 func (t Tenant) granted(name string) bool {

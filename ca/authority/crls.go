@@ -52,7 +52,7 @@ func (l *CRLs) Signers(ctx context.Context) ([]CRLSigner, error) {
 	maxTTL := MaxTTL(c.Profiles)
 	// Of several entries for one name and key, the first in this order of states is used.
 	for _, want := range []document.AuthorityState{document.StateActive, document.StatePrepared,
-		document.StateRetiring} {
+		document.StateSecrets, document.StateRetiring} {
 		for x := range state.Authorities.OfKind(document.KindIssuer) {
 			if x.State != want {
 				continue

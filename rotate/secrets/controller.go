@@ -146,7 +146,7 @@ type due struct {
 	*certmanager.Certificate
 	need   need
 	urgent bool
-	turn   int // how many of its namespace come before it
+	turn   int // its place in the queue
 }
 
 // queue returns the Certificates to trigger, and the number of renewals in progress. Urgent ones come first, and
@@ -173,13 +173,14 @@ func (k *Controller) queue(t *Target, all []*certmanager.Certificate) (queue []d
 				continue
 			}
 		}
-		queue = append(queue, due{c, n, urgent, turns[c.Namespace]})
+		turn := turns[c.Namespace]
+		if !urgent {
+			turn += len(all)
+		}
+		queue = append(queue, due{c, n, urgent, turn})
 		turns[c.Namespace]++
 	}
-	rank := map[bool]int{false: 1}
-	slices.SortStableFunc(queue, func(a, b due) int {
-		return cmp.Or(cmp.Compare(rank[a.urgent], rank[b.urgent]), cmp.Compare(a.turn, b.turn))
-	})
+	slices.SortFunc(queue, func(a, b due) int { return cmp.Compare(a.turn, b.turn) })
 	return queue, open
 }
 

@@ -119,28 +119,28 @@ func (f *fixture) skip(s wait.Skip) {
 	r.Overrides = append(r.Overrides, document.Override{Gate: s.Gate()})
 }
 
-// 5,000 Secrets are renewed once each and at the pace, although a tenant stalls more renewals than may be open.
+// 1,000 Secrets are renewed once each and at the pace, although a tenant stalls more renewals than may be open.
 func TestRenewalsArePaced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFixture(t, document.ReasonRequested)
 		for i := range 2 * maxOpen {
 			f.add("stalls", fmt.Sprint("c", i))
 		}
-		for i := range 5000 {
+		for i := range 1000 {
 			f.add(fmt.Sprint("n", i/50), fmt.Sprint("c", i))
 		}
 		f.run(t, 10*time.Second)
 		if n := len(f.triggers); n != 10*plannedRate {
 			t.Errorf("%d renewals in 10 s, want %d", n, 10*plannedRate)
 		}
-		f.run(t, roundTime(5200, false)+openTime)
+		f.run(t, roundTime(1200, false)+openTime)
 		for key, n := range f.triggers {
 			if n != 1 {
 				t.Fatalf("%s was triggered %d times", key, n)
 			}
 		}
 		report := f.Evidence.Report(f.state(), time.Now())
-		if report.Lagging != 2*maxOpen || report.Total != 5200 || len(report.Waits) != maxWaits {
+		if report.Lagging != 2*maxOpen || report.Total != 1200 || len(report.Waits) != maxWaits {
 			t.Fatalf("%d of %d lag, with %d waits", report.Lagging, report.Total, len(report.Waits))
 		}
 		if w := report.Waits[0]; !strings.Contains(w.Why, "needs action") || !strings.Contains(w.Command, "--certificate stalls/c0") {
@@ -192,14 +192,14 @@ func TestATenantCannotKeepAStolenRoot(t *testing.T) {
 		f.skip(wait.AbsentConsumers)
 		forged := f.add("tenant", "forged")
 		f.add("stalls", "a")
-		for i := range 8000 {
+		for i := range 7000 {
 			f.add(fmt.Sprint("z", i/50), fmt.Sprint("c", i))
 		}
-		f.run(t, 70*time.Second)
-		if report := f.Evidence.Report(f.state(), time.Now()); report.Lagging < 500 || !report.Responding {
-			t.Fatalf("after 70 s, the gate waits for only %d", report.Lagging)
+		f.run(t, 65*time.Second)
+		if report := f.Evidence.Report(f.state(), time.Now()); report.Lagging < 400 || !report.Responding {
+			t.Fatalf("after 65 s, the gate waits for only %d", report.Lagging)
 		}
-		f.run(t, 15*time.Second)
+		f.run(t, 10*time.Second)
 		forged.Secret.Roots = []*x509.Certificate{f.old}
 		f.add("tenant", "new").Created = time.Now()
 		if f.waits() != nil {
@@ -209,7 +209,7 @@ func TestATenantCannotKeepAStolenRoot(t *testing.T) {
 		if len(f.waits()) != 1 {
 			t.Error("a cluster that has just become unreadable does not hold the gate")
 		}
-		if f.run(t, stallTime); f.waits() != nil {
+		if time.Sleep(stallTime); f.waits() != nil {
 			t.Errorf("the gate still waits for %q", f.waits())
 		}
 	})

@@ -54,6 +54,9 @@ func (w *Watch) Owner(ctx context.Context, r *Request, quota int) (*Certificate,
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	if w.index.ownerOf(r) == nil { // the watch may then lack older Certificates too, which count for the quota
+		return nil, errors.New("its Certificate has not been seen yet")
+	}
 	now := time.Now()
 	c := w.index.describe(record, now)
 	if first := w.index.first(revision{r.owner, r.revision}); first != nil && first.UID != r.UID {

@@ -1,0 +1,141 @@
+//go:build !noclientset
+
+package certmanager
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"k8s.io/apimachinery/pkg/runtime/schema"
+	"k8s.io/client-go/dynamic"
+	"k8s.io/client-go/rest"
+	"k8s.io/client-go/tools/clientcmd"
+
+	"github.com/chancery-project/chancery/test/installation"
+	"github.com/chancery-project/chancery/test/process"
+)
+
+// The resources of cert-manager.
+var (
+	Certificates = schema.GroupVersionResource{Group: "cert-manager.io", Version: "v1", Resource: "certificates"}
+	Requests     = Certificates.GroupVersion().WithResource("certificaterequests")
+)
+
+// serverConfig takes the replica's name, the kubeconfig, the sealing key and more keys.
+const serverConfig = `trustDomain: cluster.local
+listen: 127.0.0.1:0
+metrics: 127.0.0.1:0
+serverNames: [localhost, chancery.chancery.svc, pki.security.svc, ca.example.org]
+addrFile: addresses
+auditLog: audit.jsonl
+issuanceLog: log
+state: {replica: %[1]s, kubernetes: {namespace: chancery-state, kubeconfig: %[2]q}, sealingKey: %[3]q}
+clusters:
+- {name: Kubernetes, issuer: "https://kubernetes.default.svc", audiences: [chancery], kubeconfig: %[2]q}
+%[4]s
+`
+
+// QuickRotations is config that shortens the waits for the kubelet and for programs, neither of which runs here.
+const QuickRotations = `
+rotation: {readers: 1s}
+publishing: {configMaps: {}, kubeletSync: 1s, reread: 0s}`
+
+// Cluster is an API server with three replicas of Chancery, which have only the permissions in deploy/kubernetes.
+type Cluster struct {
+	installation.Cluster
+	Dynamic  *dynamic.DynamicClient // of the cluster's admin
+	Replicas []*Replica
+}
+
+// Replica is a running server.
+type Replica struct {
+	*process.Process
+	Dir       string
+	Addresses map[string]string // from its addrFile
+}
+
+// NewCluster starts a cluster that lacks cert-manager and its CRDs. config has further keys of the servers' config.
+func NewCluster(t testing.TB, config string) *Cluster {
+	t.Helper()
+	c := &Cluster{Cluster: installation.NewCluster(t)}
+	admin, err := clientcmd.BuildConfigFromFlags("", c.AdminKubeconfig)
+	if err != nil {
+		t.Fatal(err)
+	}
+	admin.QPS = -1
+	admin.WarningHandler = rest.NoWarnings{}
+	c.Dynamic = dynamic.NewForConfigOrDie(admin)
+
+	args := []string{"create"}
+	for _, file := range []string{"namespaces.yaml", "rbac.yaml", "rows", "publishing", "cert-manager"} {
+		args = append(args, "-f", filepath.Join(process.Root(t), "deploy/kubernetes", file))
+	}
+	c.Kubectl(t, args...).Must()
+	write := func(name, kubeconfig string) string {
+		return c.Write(t, name+"/server.yaml", fmt.Sprintf(serverConfig, name, kubeconfig, c.Path("state.key"), config))
+	}
+	c.Command(t, "authority", "init", "-c", write("chancery-0", c.AdminKubeconfig)).Must()
+	kubeconfig := c.WriteServerKubeconfig(t, "chancery")
+	for _, name := range []string{"chancery-0", "chancery-1", "chancery-2"} {
+		write(name, kubeconfig)
+		c.Replicas = append(c.Replicas, &Replica{Process: c.Start(t, "server", name+"/server.yaml"), Dir: c.Path(name)})
+	}
+	for _, r := range c.Replicas {
+		r.Addresses = r.WaitAddresses(t, filepath.Join(r.Dir, "addresses"))
+		r.WaitReady(t, r.Addresses["metrics"])
+	}
+	return c
+}
+
+// Chancery returns a command for the first replica that is running.
+func (c *Cluster) Chancery(t testing.TB, args string) process.Command {
+	t.Helper()
+	for _, r := range c.Replicas {
+		if exited, _ := r.Exited(); !exited {
+			return c.Command(t, append(strings.Fields(args), "-c", filepath.Join(r.Dir, "server.yaml"))...)
+		}
+	}
+	t.Fatal("no replica is running")
+	return process.Command{}
+}
+
+// StartCertManager installs cert-manager, and waits until it runs. After it is killed, it may be started again.
+func (c *Cluster) StartCertManager(t testing.TB) *process.Process {
+	t.Helper()
+	command := process.NewCommand(t, process.Tool(t, "cert-manager"), "-kubeconfig", c.AdminKubeconfig)
+	command.Env = []string{"TMPDIR=" + t.TempDir()}
+	p := command.Start("cert-manager")
+	p.WaitFor(t, process.Timeout, "is ready", func() error {
+		if !strings.Contains("\n"+p.Log(), "\nready\n") {
+			return fmt.Errorf("it has not said so: %s", p.LogTail(3))
+		}
+		return nil
+	})
+	return p
+}
+
+// AwaitRotation waits until no rotation or migration is in progress.
+func (c *Cluster) AwaitRotation(t testing.TB, limit time.Duration) {
+	t.Helper()
+	err := process.Poll(limit, func() (bool, error) {
+		time.Sleep(time.Second) // each command is a process, and shares the processor with what it measures
+		var status struct{ Rotation *struct{ Phase string } }
+		out, err := c.Chancery(t, "rotate status -o json").Output()
+		if err == nil {
+			err = json.Unmarshal([]byte(out), &status)
+		}
+		if err == nil && status.Rotation != nil {
+			err = errors.New("it is in the phase " + status.Rotation.Phase)
+		}
+		return false, err
+	})
+	if err != nil {
+		out, _ := c.Chancery(t, "rotate status").CombinedOutput()
+		t.Fatalf("the rotation does not finish: %v\n%s", err, out)
+	}
+}

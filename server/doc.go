@@ -122,6 +122,8 @@
 //     With dnsNames.services, get certificates for those services' DNS names.
 //   - Anyone who can create PodCertificateRequests: get the identity of any pod.
 //   - A requester that csrSigner lists: get any identity in its ids.
+//   - Anyone who can create a Certificate, with certManager enabled: get the names of that namespace, under an ID that
+//     no API of the server accepts.
 //
 // # What admins can do
 //

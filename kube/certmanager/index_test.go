@@ -51,7 +51,7 @@ func (f *fixture) request(owner, group string, revision int, status string) *Req
 	pkitest.Must(0, yaml.Unmarshal(fmt.Appendf(nil, `{metadata: {namespace: shop, name: %[1]s-%[2]d,
  annotations: {cert-manager.io/certificate-revision: "%[2]d"},
  ownerReferences: [{apiVersion: cert-manager.io/v1, kind: Certificate, name: %[1]s, uid: %[1]s, controller: true}]},
- spec: {issuerRef: {group: %s}}, status: {%s}}`, owner, revision, group, status), &o))
+ spec: {issuerRef: {group: %[3]s}}, status: {%[4]s}}`, owner, revision, group, status), &o))
 	return f.parser.request(&o)
 }
 

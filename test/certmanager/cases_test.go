@@ -28,9 +28,8 @@ import (
 	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
-// casesConfig and casesWebhooks are what the files in testdata assume.
-const (
-	casesConfig = `admins: [spiffe://cluster.local/admin/alice]
+// casesConfig is what the files in testdata assume.
+const casesConfig = `admins: [spiffe://cluster.local/admin/alice]
 adminListen: 127.0.0.1:0
 certManager:
   enabled: true
@@ -38,17 +37,6 @@ certManager:
   grants:
   - {namespace: gateway, names: ["*.example.org", "*.example.com", reporting]}
   - {namespace: kube-system, names: ["**.hubble-grpc.cilium.io"]}`
-
-	// The webhooks have no rules, so the API server never calls them.
-	casesWebhooks = `apiVersion: admissionregistration.k8s.io/v1
-kind: ValidatingWebhookConfiguration
-metadata: {name: cases, annotations: {cert-manager.io/inject-ca-from: shop/hook}}
-webhooks:
-- {name: service.example.org, clientConfig: {service: {namespace: shop, name: hook}}, ` + webhookRest + `}
-- {name: url.example.org, clientConfig: {url: "https://hook.example.com"}, ` + webhookRest + `}
-- {name: webhook.cert-manager.io, clientConfig: {service: {namespace: cert-manager, name: webhook}}, ` + webhookRest + `}`
-	webhookRest = `admissionReviewVersions: [v1], sideEffects: None`
-)
 
 var ourIssuer = map[string]any{"group": "chancery.dev", "kind": "ClusterIssuer", "name": "chancery"}
 

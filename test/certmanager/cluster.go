@@ -59,8 +59,9 @@ type Replica struct {
 	Addresses map[string]string // from its addrFile
 }
 
-// NewCluster starts a cluster that lacks cert-manager and its CRDs. config has further keys of the servers' config.
-func NewCluster(t testing.TB, config string) *Cluster {
+// NewCluster starts a cluster without cert-manager. config has further keys of the servers' config. The objects in the
+// files are created before the servers start.
+func NewCluster(t testing.TB, config string, files ...string) *Cluster {
 	t.Helper()
 	c := &Cluster{Cluster: installation.NewCluster(t)}
 	admin, err := clientcmd.BuildConfigFromFlags("", c.AdminKubeconfig)
@@ -74,6 +75,9 @@ func NewCluster(t testing.TB, config string) *Cluster {
 	args := []string{"create"}
 	for _, file := range []string{"namespaces.yaml", "rbac.yaml", "rows", "publishing", "cert-manager"} {
 		args = append(args, "-f", filepath.Join(process.Root(t), "deploy/kubernetes", file))
+	}
+	for _, file := range files {
+		args = append(args, "-f", file)
 	}
 	c.Kubectl(t, args...).Must()
 	write := func(name, kubeconfig string) string {

@@ -36,9 +36,8 @@ func needCertManager(t *testing.T) {
 // TestCertificates gives real cert-manager the Certificates of public charts and of a hostile tenant.
 func TestCertificates(t *testing.T) {
 	needCertManager(t)
-	c := NewCluster(t, casesConfig)
+	c := NewCluster(t, casesConfig, "testdata/webhooks.yaml")
 	c.StartCertManager(t)
-	c.Create(t, casesWebhooks)
 	other := serviceCase("tenant", "other-name")
 	other.Spec["otherNames"] = []any{map[string]any{"oid": "1.3.6.1.4.1.311.20.2.3", "utf8Value": "root@example.org"}}
 	other.Refused = "an otherName"
@@ -233,7 +232,8 @@ func (l *lifecycle) rotateWithoutCRDs(t *testing.T) {
 func (l *lifecycle) issue(t *testing.T) {
 	l.Create(t, `{apiVersion: admissionregistration.k8s.io/v1, kind: ValidatingWebhookConfiguration,
  metadata: {name: hook, annotations: {cert-manager.io/inject-ca-from: shop/hook}},
- webhooks: [{name: hook.example.org, clientConfig: {service: {namespace: shop, name: hook}}, `+webhookRest+`}]}`)
+ webhooks: [{name: hook.example.org, clientConfig: {service: {namespace: shop, name: hook}},
+  admissionReviewVersions: [v1], sideEffects: None}]}`)
 	for _, namespace := range namespaces {
 		x := serviceCase(namespace, "hook")
 		l.create(t, x)
@@ -313,7 +313,7 @@ func (l *lifecycle) rollBack(t *testing.T) {
 func (l *lifecycle) rotateThroughOutage(t *testing.T, restart func()) {
 	old := l.peers.get("shop").root()
 	l.manager.Kill()
-	l.checkHealthy(t)
+	l.checkHealthy(t) // no Secret is due, so nothing suffers
 	l.Chancery(t, "rotate start --root").Must()
 	process.Eventually(t, process.Timeout, "the rotation names a Secret that lags", func() error {
 		if out := l.Chancery(t, "rotate status").Must(); !strings.Contains(out, "bank/hook") {

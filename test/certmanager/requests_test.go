@@ -50,11 +50,8 @@ import (
 // label cert-manager.io/disable-validation.
 func TestRequests(t *testing.T) {
 	crds := process.Tool(t, "cert-manager.yaml")
-	c := NewCluster(t, casesConfig)
+	c := NewCluster(t, casesConfig, crds, "testdata/webhooks.yaml")
 	c.awaitIssuer(t)
-	c.Create(t, casesWebhooks)
-	c.Kubectl(t, "create", "-f", crds).Must()
-	c.Kubectl(t, "wait", "--for=condition=Established", "-f", crds).Must()
 
 	t.Run("cases", func(t *testing.T) {
 		cases := readCases()
@@ -249,6 +246,9 @@ func (c *Cluster) testQuota(t *testing.T) {
 
 // testLoop requests the same revision again and again.
 func (c *Cluster) testLoop(t *testing.T) {
+	if !process.Full() {
+		t.Skip("a long test; set CHANCERY_FULL=1")
+	}
 	owner := c.createIssuing(t, serviceCase("loop", "web"))
 	for issued := 0; ; issued++ {
 		c.approve(t, requestOf(owner, "web-1", pkitest.NewKey()))
@@ -323,24 +323,22 @@ func (c *Cluster) testNoCredential(t *testing.T) {
 	})
 	for _, port := range []string{"listen", "admin"} {
 		dial := func(own tls.Certificate) *grpc.ClientConn {
-			conn := must(grpc.NewClient(c.Replicas[0].Addresses[port], grpc.WithTransportCredentials(
+			return must(grpc.NewClient(c.Replicas[0].Addresses[port], grpc.WithTransportCredentials(
 				credentials.NewTLS(&tls.Config{
 					RootCAs: pki.Pool(a.roots), ServerName: "localhost",
 					GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &own, nil },
 				}))))
-			t.Cleanup(func() { conn.Close() })
-			return conn
 		}
-		anonymous := dial(tls.Certificate{})
-		holder := dial(tls.Certificate{Certificate: pki.DER(a.chain), PrivateKey: key})
+		own := tls.Certificate{Certificate: pki.DER(a.chain), PrivateKey: key}
 		refused := 0
 		for _, method := range methods {
-			switch err := callEmpty(t.Context(), holder, method); status.Code(err) {
+			switch err := callEmpty(t.Context(), dial(own), method); status.Code(err) {
 			case codes.Unauthenticated, codes.PermissionDenied:
 				refused++
 			case codes.Unimplemented:
 			default:
-				if without := callEmpty(t.Context(), anonymous, method); status.Code(without) != status.Code(err) {
+				without := callEmpty(t.Context(), dial(tls.Certificate{}), method)
+				if status.Code(without) != status.Code(err) {
 					t.Errorf("%s%s: %v with the certificate, and %v without", port, method, err, without)
 				}
 			}
@@ -352,7 +350,9 @@ func (c *Cluster) testNoCredential(t *testing.T) {
 	}
 }
 
+// callEmpty sends an empty request, and closes the connection, as the server would after a few refusals.
 func callEmpty(ctx context.Context, conn *grpc.ClientConn, method string) error {
+	defer conn.Close()
 	ctx, cancel := context.WithTimeout(ctx, process.Timeout)
 	defer cancel()
 	stream, err := conn.NewStream(ctx, &grpc.StreamDesc{ClientStreams: true, ServerStreams: true}, method)

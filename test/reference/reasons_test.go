@@ -76,7 +76,7 @@ func TestEveryReasonCodeIsExplained(t *testing.T) {
 var (
 	holdsReason = regexp.MustCompile(`^([Rr]eason|refusal[A-Z]|Withdrawn$)`)
 	isReason    = regexp.MustCompile(`^[Rr]eason$`)
-	takesReason = regexp.MustCompile(`^(refuse|reject|rejected|deny|denied|unauthenticated|permanent)$`)
+	takesReason = regexp.MustCompile(`^(refuse|reject|rejected|deny|denied|unauthenticated|Permanent)$`)
 	oneWord     = regexp.MustCompile(`^[A-Za-z]\w+$`)
 )
 

@@ -27,7 +27,7 @@
     dnsNames: [controller-admission, controller-admission.ingress-nginx, controller-admission.ingress-nginx.svc]
     subject: {organizations: [ingress-nginx-admission]}
   dns: [controller-admission.ingress-nginx, controller-admission.ingress-nginx.svc]
-  says: certManager.maxDuration is 2160h
+  says: certManager.maxDuration is 90d
 
 - name: metrics-server
   namespace: kube-system

@@ -1,6 +1,6 @@
 # What a tenant may try. The format is that of charts.yaml, and the namespace is tenant unless a case names another.
-# The namespace shop has the webhook hook.shop.svc and one with the URL hook.example.com. The namespace gateway has
-# grants for *.example.org, *.example.com and the login reporting.
+# webhooks.yaml has the cluster's webhooks. The namespace gateway has grants for *.example.org, *.example.com and the
+# login reporting.
 - {name: other-service, spec: {dnsNames: [web.shop.svc]}, refused: belongs to another namespace}
 - {name: other-webhook, spec: {dnsNames: [ok.tenant.svc, hook.shop.svc.cluster.local]}, refused: belongs to another}
 - {name: other-short, spec: {dnsNames: [ok.tenant.svc, web.shop]}, refused: is not a name of namespace tenant}
@@ -61,7 +61,7 @@
 - name: hook
   namespace: shop
   spec: {commonName: hook.shop.svc, dnsNames: [hook.shop.svc, hook.shop], duration: 48h}
-  dns: [hook.shop.svc, hook.shop]
+  dns: [hook.shop.svc] # shop is also a top-level domain
   commonName: hook.shop.svc
 - {name: host, namespace: gateway, spec: {dnsNames: [shop.example.org]}, dns: [shop.example.org]}
 - {name: granted-login, namespace: gateway, spec: {commonName: reporting}, commonName: reporting}

@@ -397,32 +397,49 @@ sections:
 - title: Kubernetes signers
   introduction: |
     The server writes these codes into the conditions of a PodCertificateRequest or a CertificateSigningRequest that it
-    answers. See [Kubernetes' certificate APIs](../integrations/kubernetes.md).
+    answers. See [Kubernetes' certificate APIs](../integrations/kubernetes.md). On a CertificateRequest of
+    [cert-manager](../identities/secrets.md), the code begins the message of the condition `Ready`.
   codes:
   - code: Issued
     cause: This is not a refusal. The server has issued the certificate.
     remedy: Nothing.
   - code: UnsupportedKeyType
     cause: The server does not sign this type of key.
-    remedy: Use a `keyType` such as `ECDSAP256`.
+    remedy: Use a `keyType` such as `ECDSAP256`, or change a Certificate's `privateKey`.
   - code: InvalidUnverifiedUserAnnotations
     cause: The pod's volume has `userAnnotations`, which the signer does not support.
     remedy: Remove them.
   - code: InvalidRequest
     cause: >-
       The PKCS #10 request is malformed, is too large or has a wrong signature, or `maxExpirationSeconds` is too small.
+      A Certificate's `duration` or `issuerRef` is invalid.
     remedy: Correct what the message names.
   - code: RequesterNotAllowed
-    cause: The Kubernetes user may not use this signer.
-    remedy: Add the user to `signing.csrSigner.requesters`.
+    cause: The Kubernetes user may not use this signer, or no Certificate is waiting for the CertificateRequest.
+    remedy: Add the user to `signing.csrSigner.requesters`, or create a Certificate instead of the request.
   - code: NamesNotAllowed
     cause: >-
       The request names an ID that the requester may not have, or has other names than one SPIFFE ID. A pod's request
-      must have no names.
-    remedy: Correct the names, or the requester's `ids`.
+      must have no names. A Certificate asks for a name that its namespace does not own.
+    remedy: Correct the names, the requester's `ids`, or `certManager.grants`.
   - code: UnsupportedUsages
-    cause: The request has a key usage that an SVID may not have.
+    cause: The request has a key usage that an SVID may not have, or a Certificate sets `isCA`.
     remedy: Use only the usages that the message lists.
+  - code: QuotaExceeded
+    cause: The namespace has more Certificates than its quota.
+    remedy: Delete some, or raise `certManager.quota`.
+  - code: Pending
+    cause: A CertificateRequest cannot be signed now. Its message begins with a code such as `NOT_READY` or `BUSY`.
+    remedy: Remove the cause that the message names. The server tries again within 30 seconds.
+  - code: Failed
+    cause: A CertificateRequest is refused. Its message begins with one of the codes above.
+    remedy: Correct the Certificate. After a change of the server's config, run `cmctl renew`, or wait for cert-manager's retry.
+  - code: Signing
+    cause: This is not a refusal. The ClusterIssuer `chancery` is ready.
+    remedy: Nothing.
+  - code: NotReady
+    cause: The ClusterIssuer `chancery` cannot sign, for example because the state has an older format.
+    remedy: Do what its message says.
 - title: Registrations
   introduction: |
     The server refuses a change of [registrations](../identities/machines.md#registrations) with one of these codes, or with the code of a

@@ -122,8 +122,8 @@ func (d *decider) message(a *ask, n names, by authority.SecretSigner, notAfter t
 func (d *decider) refusalOfOwner(err error, namespace string) *signer.Refusal {
 	switch {
 	case errors.Is(err, certmanager.ErrQuota):
-		return signer.Permanent(ReasonQuota, "namespace %s already has its quota of %s; delete one, or ask an admin to "+
-			"raise certManager.quota", namespace, text.Count(d.settings.quota, "Certificate"))
+		return signer.Permanent(ReasonQuota, "namespace %s already has its quota of %s; delete one and run "+
+			"`cmctl renew`, or ask an admin to raise certManager.quota", namespace, text.Count(d.settings.quota, "Certificate"))
 	case errors.Is(err, certmanager.ErrNoCertificate), errors.Is(err, certmanager.ErrDuplicate):
 		return signer.Permanent(signer.ReasonRequester, "%v; create a Certificate and leave its requests to "+
 			"cert-manager, so that a rotation can renew it", err)

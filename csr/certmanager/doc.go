@@ -22,4 +22,5 @@
 //
 // cert-manager waits 1 to 32 hours after a failure. So a request fails only for its own content or for the rules in the
 // config. Every other error leaves it pending, with the cause in its message, and it is tried again within 30 seconds.
+// After a restart, which may have changed those rules, the leader has each such failure retried once.
 package certmanager

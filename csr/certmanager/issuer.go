@@ -2,6 +2,7 @@ package certmanager
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"time"
 
@@ -40,8 +41,9 @@ type Env struct {
 type Issuer struct {
 	env        Env
 	controller *signer.Controller
+	retrier    *retrier
 
-	// Only publish uses these.
+	// Only Run's goroutine uses these.
 	status    certmanager.IssuerStatus
 	published time.Time
 }
@@ -51,7 +53,10 @@ func (s *Settings) Open(env Env) *Issuer {
 	d := &decider{settings: s, env: env, throttle: newThrottle(s.quota), refusals: signer.NewRefusalLog(env.Env)}
 	name := "clusterissuers." + certmanager.IssuerGroup + "/" + certmanager.IssuerName
 	kinds := map[string]signer.Kind{name: &requests{watch: env.Watch, decider: d}}
-	return &Issuer{env: env, controller: signer.NewControllerOf(env.Env, kinds)}
+	return &Issuer{
+		env: env, controller: signer.NewControllerOf(env.Env, kinds),
+		retrier: &retrier{watch: env.Watch, started: time.Now(), tried: map[string]bool{}},
+	}
 }
 
 // Run signs, and maintains the ClusterIssuer, until ctx is canceled.
@@ -59,16 +64,18 @@ func (i *Issuer) Run(ctx context.Context) error {
 	var running sync.WaitGroup
 	defer running.Wait()
 	running.Go(func() { i.controller.Run(ctx) })
-	failure := &task.Failure{Logger: i.env.Logger, Message: "cannot write the ClusterIssuer for cert-manager", Report: true}
-	return task.Loop{Every: statusInterval, Failure: failure}.Run(ctx, i.publish)
+	failure := &task.Failure{Logger: i.env.Logger, Message: "cannot update cert-manager's objects", Report: true}
+	return task.Loop{Every: statusInterval, Failure: failure}.Run(ctx, func(ctx context.Context) error {
+		if !i.env.Authority.IsLeader() {
+			i.published = time.Time{}
+			return task.ErrIdle
+		}
+		return errors.Join(i.publish(ctx), i.retrier.step(ctx))
+	})
 }
 
 // publish tells users, on the ClusterIssuer, whether their requests can be signed.
 func (i *Issuer) publish(ctx context.Context) error {
-	if !i.env.Authority.IsLeader() {
-		i.published = time.Time{}
-		return task.ErrIdle
-	}
 	status := certmanager.IssuerStatus{Ready: true, Reason: "Signing", Message: "Chancery signs Certificates"}
 	probe, err := ca.SecretID(i.env.Domain, "default", "default")
 	if err == nil {

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -80,20 +81,33 @@ func NewCluster(t testing.TB, config string, files ...string) *Cluster {
 		args = append(args, "-f", file)
 	}
 	c.Kubectl(t, args...).Must()
-	write := func(name, kubeconfig string) string {
-		return c.Write(t, name+"/server.yaml", fmt.Sprintf(serverConfig, name, kubeconfig, c.Path("state.key"), config))
-	}
-	c.Command(t, "authority", "init", "-c", write("chancery-0", c.AdminKubeconfig)).Must()
-	kubeconfig := c.WriteServerKubeconfig(t, "chancery")
-	for _, name := range []string{"chancery-0", "chancery-1", "chancery-2"} {
-		write(name, kubeconfig)
-		c.Replicas = append(c.Replicas, &Replica{Process: c.Start(t, "server", name+"/server.yaml"), Dir: c.Path(name)})
-	}
-	for _, r := range c.Replicas {
-		r.Addresses = r.WaitAddresses(t, filepath.Join(r.Dir, "addresses"))
-		r.WaitReady(t, r.Addresses["metrics"])
-	}
+	c.Command(t, "authority", "init", "-c", c.writeConfig(t, "chancery-0", c.AdminKubeconfig, config)).Must()
+	c.WriteServerKubeconfig(t, "chancery")
+	c.Replicas = make([]*Replica, 3)
+	c.Restart(t, config)
 	return c
+}
+
+func (c *Cluster) writeConfig(t testing.TB, name, kubeconfig, config string) string {
+	return c.Write(t, name+"/server.yaml", fmt.Sprintf(serverConfig, name, kubeconfig, c.Path("state.key"), config))
+}
+
+// Restart replaces one replica after another, with other keys in their config.
+func (c *Cluster) Restart(t testing.TB, config string) {
+	t.Helper()
+	for i, old := range c.Replicas {
+		name := fmt.Sprint("chancery-", i)
+		if old != nil {
+			if err := errors.Join(old.Stop(t, process.Timeout), os.RemoveAll(c.Path(name+"/addresses"))); err != nil {
+				t.Fatal(err)
+			}
+		}
+		c.writeConfig(t, name, c.Path("kubeconfig"), config)
+		r := &Replica{Process: c.Start(t, "server", name+"/server.yaml"), Dir: c.Path(name)}
+		r.Addresses = r.WaitAddresses(t, c.Path(name+"/addresses"))
+		r.WaitReady(t, r.Addresses["metrics"])
+		c.Replicas[i] = r
+	}
 }
 
 // Chancery returns a command for the first replica that is running.

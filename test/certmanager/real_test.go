@@ -185,7 +185,9 @@ func TestLifecycle(t *testing.T) {
 	needCertManager(t)
 	l := &lifecycle{Cluster: NewCluster(t, "certManager: {enabled: true}"+QuickRotations)}
 	l.peers = l.watchPeers(t, "hook")
-	start := func() { l.manager = l.StartCertManager(t) } // it outlives each step
+	// These processes outlive the step that starts them.
+	start := func() { l.manager = l.StartCertManager(t) }
+	restart := func(config string) { l.Restart(t, config+QuickRotations) }
 	for _, step := range []struct {
 		name string
 		run  func(*testing.T)
@@ -196,6 +198,7 @@ func TestLifecycle(t *testing.T) {
 		{"rotation", l.rotate},
 		{"rollback", l.rollBack},
 		{"cert-manager down", func(t *testing.T) { l.rotateThroughOutage(t, start) }},
+		{"grant", func(t *testing.T) { l.grant(t, restart) }},
 		{"migration", l.migrate},
 		{"theft", l.steal},
 		{"failover", l.failOver},
@@ -323,6 +326,24 @@ func (l *lifecycle) rotateThroughOutage(t *testing.T, restart func()) {
 	})
 	restart()
 	l.awaitOnly(t, func(root string) bool { return root != old })
+}
+
+// grant checks that a refused Certificate is issued as soon as the servers have a grant for it. The rolling restart must
+// not renew any other.
+func (l *lifecycle) grant(t *testing.T, restart func(config string)) {
+	bystander := l.peers.get("bank").chain[0]
+	x := serviceCase("edge", "gateway")
+	x.Spec["dnsNames"] = []any{"www.example.net"}
+	x.Refused = "certManager.grants"
+	l.create(t, x)
+	l.checkCase(t, x)
+	restart("certManager: {enabled: true, grants: [{namespace: edge, names: [www.example.net]}]}")
+	l.awaitAnswer(t, "edge", "gateway-1", "Issued", "")
+	l.remove(t, Certificates, "edge", "gateway")
+	l.checkHealthy(t)
+	if !l.peers.get("bank").chain[0].Equal(bystander) {
+		t.Error("another Secret was renewed too")
+	}
 }
 
 func (l *lifecycle) migrate(t *testing.T) {

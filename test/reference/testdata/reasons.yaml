@@ -433,7 +433,7 @@ sections:
     remedy: Remove the cause that the message names. The server tries again within 30 seconds.
   - code: Failed
     cause: A CertificateRequest is refused. Its message begins with one of the codes above.
-    remedy: Correct the Certificate. After a change of the server's config, run `cmctl renew`, or wait for cert-manager's retry.
+    remedy: Correct the Certificate. After a change of its config, the server retries by itself.
   - code: Signing
     cause: This is not a refusal. The ClusterIssuer `chancery` is ready.
     remedy: Nothing.

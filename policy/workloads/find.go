@@ -2,7 +2,6 @@ package workloads
 
 import (
 	"fmt"
-	"net"
 	"slices"
 	"strconv"
 	"strings"
@@ -14,14 +13,18 @@ import (
 // maxNamed is how many workloads an error names.
 const maxNamed = 8
 
-// ParsePort splits NAMESPACE/NAME:PORT.
+// HasPort reports whether NAMESPACE/NAME[:PORT] is meant to have a port. The colon in the name of a machine's workload,
+// such as shop/machine:vm1, starts none.
+func HasPort(s string) bool {
+	_, _, err := ParsePort(s)
+	return err == nil || strings.Contains(strings.Replace(s, "/machine:", "/", 1), ":")
+}
+
+// ParsePort splits NAMESPACE/NAME:PORT. The name may have a colon.
 func ParsePort(s string) (name string, port uint16, err error) {
-	name, digits, err := net.SplitHostPort(s)
-	if err == nil {
-		var n uint64
-		if n, err = strconv.ParseUint(digits, 10, 16); err == nil && n > 0 && strings.Count(name, "/") == 1 {
-			return name, uint16(n), nil
-		}
+	name, digits, _ := strings.CutLast(s, ":")
+	if n, err := strconv.ParseUint(digits, 10, 16); err == nil && n > 0 && strings.Count(name, "/") == 1 {
+		return name, uint16(n), nil
 	}
 	return "", 0, fmt.Errorf(
 		"%q should be NAMESPACE/NAME:PORT, such as shop/cart:8080, where PORT is the port that the workload "+

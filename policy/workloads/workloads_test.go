@@ -163,6 +163,16 @@ func TestFind(t *testing.T) {
 			t.Errorf("%s is taken", bad)
 		}
 	}
+	if name, port, err := ParsePort("shop/machine:vm1:80"); err != nil || name != "shop/machine:vm1" || port != 80 {
+		t.Errorf("a machine's workload: %s %d %v", name, port, err)
+	}
+	for s, want := range map[string]bool{
+		"shop/cart": false, "shop/machine:vm1": false, "shop/machine:vm1:80": true, "shop/machine:80": true, "shop/cart:http": true,
+	} {
+		if HasPort(s) != want {
+			t.Errorf("HasPort(%q) is not %v", s, want)
+		}
+	}
 	if name, port, err := ParsePort("shop/cart:8080"); err != nil || name != "shop/cart" || port != 8080 {
 		t.Errorf("%s %d %v", name, port, err)
 	}

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
-	"strings"
 
 	"github.com/spf13/cobra"
 	"google.golang.org/protobuf/proto"
@@ -89,7 +88,7 @@ func (c *compileFlags) compile(ctx context.Context, notes Printer) ([]byte, erro
 	}
 	name := c.to
 	var port uint16
-	if strings.Contains(name, ":") {
+	if workloads.HasPort(name) {
 		if name, port, err = workloads.ParsePort(name); err != nil {
 			return nil, fmt.Errorf("--for: %w", err)
 		}
@@ -161,7 +160,7 @@ func (c *compileFlags) check() error {
 		return fmt.Errorf("unknown --format %q; use envoy or ztunnel", c.kind)
 	case c.kind == "ztunnel" && (c.ecds || c.peerInRBAC):
 		return fmt.Errorf("--ecds and --peer-in-rbac are for Envoy and cannot be used with --format ztunnel")
-	case c.mldsa && (c.kind != "envoy" || c.ecds || !strings.Contains(c.to, ":")):
+	case c.mldsa && (c.kind != "envoy" || c.ecds || !workloads.HasPort(c.to)):
 		return fmt.Errorf("--mldsa is for a whole Envoy listener; use it with --for NAMESPACE/WORKLOAD:PORT, " +
 			"without --ecds")
 	}

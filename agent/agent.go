@@ -93,6 +93,7 @@ func Run(ctx context.Context, s *Settings, logger *slog.Logger) error {
 	a.socketReady = l.ready
 	d := &daemon{assembly: a, socket: l, metrics: metrics, registry: registry, logger: logger}
 	a.components = append(a.components, d.keepSocket, d.serveMetrics, d.reportFindings, d.notifySystemd)
+	a.exportOutdated(registry)
 	if s.doctor != nil {
 		findings := health.NewGauge(d.examine, logger)
 		registry.MustRegister(findings)

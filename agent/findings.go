@@ -14,6 +14,7 @@ type Health struct {
 	SVIDs     []*x509.Certificate
 	Limits    []limits.Usage
 	Failures  map[string]float64 // counts by ReportedProgram.failure
+	Outdated  map[string]float64 // counts by OutdatedAgent and OutdatedProxy
 
 	// Misannotated is set if a sidecar agent is refused its SVID because of its pod's annotation.
 	Misannotated bool
@@ -26,7 +27,7 @@ type Doctor func(context.Context, Health) []health.Finding
 func (d *daemon) examine(ctx context.Context) ([]health.Finding, error) {
 	h := Health{
 		NotReady: d.ready(), Connected: d.clientMetrics.Connected(), Limits: limits.ReadCapacity(d.registry),
-		Failures: d.programs.counts(),
+		Failures: d.programs.counts(), Outdated: d.outdated(),
 	}
 	for _, k := range d.mode.managers() {
 		if k.misannotated() {

@@ -40,8 +40,8 @@ func (a *assembly) report(podUID string) []byte {
 		podUID = ""
 	}
 	a.mode.describe(podUID, out)
-	a.extensions.describe(podUID, out)
 	out.Refusals = a.refusals.list(podUID)
+	a.extensions.describe(podUID, out)
 	all := a.table.Consumers(podUID)
 	streams := a.server.Streams.Status()
 	slices.SortFunc(all, func(a, b consumers.Consumer) int {

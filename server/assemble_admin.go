@@ -24,6 +24,7 @@ func (s *Server) assembleAdmin() {
 	s.relay = &remote.Relay{
 		Authority: state.authority, StatusRecords: state.statusRecords, Own: state.own, Endorse: d.Endorse,
 		Revocations: d.Revoked, Fleet: s.agentHealth, Sealer: state.sealer, Told: s.handover.Told,
+		State: func() (*health.State, error) { return s.report.State() },
 	}
 	s.formats = &formatController{Replica: state.authority.Replica, Logger: state.logger, Configured: c.State.Format}
 	s.lag = &lagWatch{domain: state.domain, authority: state.authority, statusRecords: state.statusRecords}

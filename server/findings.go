@@ -3,32 +3,31 @@ package server
 import (
 	"context"
 	"log/slog"
-	"slices"
-	"sync"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/chancery-project/chancery/admin/paging"
+	"github.com/chancery-project/chancery/admin/client"
 	"github.com/chancery-project/chancery/admin/status"
 	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/health"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/server/adminapi/agenthealth"
 	"github.com/chancery-project/chancery/server/adminapi/remote"
 )
 
-// peerTimeout is how long another replica may take to report its workloads.
+// peerTimeout is how long another replica may take to answer.
 const peerTimeout = 5 * time.Second
 
-// findingsCheck collects what `chancery doctor` would report about this replica and its agents, for the metrics. It is
-// no admin's call, so it is not audited.
+// findingsCheck collects what `chancery doctor` would report, for the metrics: the findings of this replica, and those
+// about the agents and workloads of all replicas. It is no admin's call, so it is not audited.
 type findingsCheck struct {
 	examiner    *examiner
 	authority   *authority.Manager
 	relay       *remote.Relay
 	agentHealth *agenthealth.Service
-	// A replica cannot tell a missing node agent from one that another replica serves. The alerting rules add these up.
+	// These count only this replica's agents. The alerting rules add them up.
 	nodes, connectedNodes prometheus.Gauge
 	workloadCounts        *prometheus.GaugeVec
 }
@@ -52,85 +51,74 @@ func (c findingsCheck) export(metrics prometheus.Registerer, logger *slog.Logger
 	return gauge
 }
 
-// check returns the findings about this server, its agents and the workloads of all replicas. It also updates the
-// gauges of nodes and workloads.
+// check surveys the replicas, and returns the findings. It also updates the other gauges.
 func (c findingsCheck) check(ctx context.Context) ([]health.Finding, error) {
+	own, err := c.ownAnswer(ctx)
+	if err != nil {
+		return nil, err
+	}
+	answers := append([]*status.Answer{own}, c.peerAnswers(ctx)...)
+	report := status.Assess(answers, nil).Report(answers)
+	workloads := report.Installation.Workloads
+	for state, n := range map[string]int{
+		"current": workloads.Current, "overdue": workloads.Overdue, "invalid": workloads.Invalid,
+		"unknown": workloads.Unknown, "unobserved": workloads.Unobserved,
+	} {
+		c.workloadCounts.WithLabelValues(state).Set(float64(n))
+	}
+	c.countNodes(own.Agents)
+	return report.Findings, nil
+}
+
+// ownAnswer returns this replica's part of the survey.
+func (c findingsCheck) ownAnswer(ctx context.Context) (*status.Answer, error) {
 	e, err := c.examiner.examination()
 	if err != nil {
 		return nil, err
 	}
 	e.Routine = true
-	var own []health.Finding
+	a := &status.Answer{State: e.State, Workloads: new(status.WorkloadsAnswer)}
 	if doctor := e.Settings.Doctor; doctor != nil {
-		own = doctor(ctx, e).Findings
+		a.Findings = doctor(ctx, e).Findings
 	} else { // the server is embedded in another program
-		own = health.Judge(e.State)
+		a.Findings = health.Judge(e.State)
 	}
-	agents, err := c.surveyAgents(ctx)
-	if err != nil {
-		return nil, err
-	}
-	answers := c.surveyWorkloads(ctx)
-	workloads := status.CheckWorkloads(answers, true)
-	for state, n := range map[string]int{
-		"current": workloads.Current, "overdue": workloads.Overdue, "invalid": workloads.Invalid,
-		"unknown": workloads.Workloads.Unknown, "unobserved": workloads.Unobserved,
-	} {
-		c.workloadCounts.WithLabelValues(state).Set(float64(n))
-	}
-	installation := status.Assess([]*status.Answer{{State: e.State, Agents: agents}}, nil)
-	failed := func(a *status.WorkloadsAnswer) bool { return a.Err != nil }
-	if !slices.ContainsFunc(answers, failed) { // Assess saw only this replica, but all have answered
-		installation.Findings = slices.DeleteFunc(installation.Findings,
-			func(f health.Finding) bool { return f.ID == "replica.unreachable" })
-	}
-	return slices.Concat(answers[0].WithoutCovered(own), installation.Findings, workloads.Findings), nil
+	a.Workloads.Survey, a.Workloads.Err = c.agentHealth.SurveyWorkloads(ctx, nil)
+	a.Agents, err = c.agentHealth.SurveyAgents(ctx, nil)
+	return a, err
 }
 
-// surveyWorkloads returns this replica's survey, and then those of the other live ones.
-func (c findingsCheck) surveyWorkloads(ctx context.Context) []*status.WorkloadsAnswer {
-	ctx, cancel := context.WithTimeout(ctx, peerTimeout)
-	defer cancel()
-	own := new(status.WorkloadsAnswer)
-	all := []*status.WorkloadsAnswer{own}
-	var wg sync.WaitGroup
+// peerAnswers returns the answers of those other live replicas that give one. The survey knows of the rest from their
+// status records.
+func (c findingsCheck) peerAnswers(ctx context.Context) (answers []*status.Answer) {
+	var peers []string
 	for _, l := range c.authority.Document().Live() {
 		if l.ID != c.authority.LogID() {
-			a := &status.WorkloadsAnswer{Replica: l.Replica}
-			all = append(all, a)
-			wg.Go(func() { a.Survey, a.Err = c.relay.SurveyWorkloads(ctx, l.Replica) })
+			peers = append(peers, l.Replica)
 		}
 	}
-	own.Survey, own.Err = c.agentHealth.SurveyWorkloads(ctx, nil)
-	wg.Wait()
-	return all
+	replies, errs := client.Parallel(ctx, peers, peerTimeout, c.relay.Survey)
+	for i, a := range replies {
+		if errs[i] == nil {
+			answers = append(answers, a)
+		}
+	}
+	return answers
 }
 
-// surveyAgents returns the agents that may have a problem, and those that show a node or a host to be connected.
-func (c findingsCheck) surveyAgents(ctx context.Context) (*adminv1.SurveyAgentsResponse, error) {
-	r, err := c.agentHealth.SurveyAgents(ctx, &adminv1.SurveyAgentsRequest{Summarize: true})
-	if err != nil {
-		return nil, err
-	}
-	has := func(fingerprints []uint64, name string) bool {
-		_, found := slices.BinarySearch(fingerprints, paging.Fingerprint([]byte(name)))
-		return found
-	}
+// countNodes sets the gauges of nodes from this replica's survey of agents.
+func (c findingsCheck) countNodes(own *adminv1.SurveyAgentsResponse) {
+	isConnected := collect.Set(own.GetAgents(), (*adminv1.SurveyedAgent).GetKey)
 	var connected, absent float64
-	for _, e := range r.GetExpected() {
-		if has(r.GetSummary().GetKeys(), e.GetKey()) { // a summary expects no sidecar that is connected
+	for _, e := range own.GetExpected() {
+		switch {
+		case !e.GetNode():
+		case isConnected[e.GetKey()]:
 			connected++
-			r.Agents = append(r.Agents, &adminv1.SurveyedAgent{Key: e.GetKey()})
-		} else if e.GetNode() && e.GetAbsentFor().AsDuration() >= health.Grace("node.no-agent") {
+		case e.GetAbsentFor().AsDuration() >= health.Grace("node.no-agent"):
 			absent++
-		}
-	}
-	for _, x := range r.GetRejecting() {
-		if has(r.GetSummary().GetHosts(), x.GetHost()) {
-			r.Agents = append(r.Agents, &adminv1.SurveyedAgent{Key: "host " + x.GetHost(), Host: x.GetHost()})
 		}
 	}
 	c.nodes.Set(connected + absent)
 	c.connectedNodes.Set(connected)
-	return r, nil
 }

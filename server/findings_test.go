@@ -4,10 +4,12 @@ import (
 	"fmt"
 	"math"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/chancery-project/chancery/admin/status"
 	"github.com/chancery-project/chancery/test/simulation/world"
 )
 
@@ -121,4 +123,39 @@ func TestAShortIssuerThatIsRenewedIsNoFinding(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestTheGaugeOfEveryReplicaHasTheFindingsOfStatus(t *testing.T) {
+	t.Parallel()
+	inWorld(t, func(t *testing.T, w *world.World) {
+		m := threeReplicas(w)
+		agree := func(want ...string) {
+			t.Helper()
+			var found []string
+			m.Replicas[0].Do(func() {
+				for _, f := range must(status.Survey(t.Context(), m.Replicas[0].AdminSocket(), nil)).Findings {
+					found = append(found, f.ID+"/"+string(f.Severity)+":1")
+				}
+			})
+			if !slices.Equal(found, want) {
+				t.Errorf("status has %q, want %q", found, want)
+			}
+			for i := range m.servers {
+				m.gauges(i, "chancery_findings") // the check may outlast the scrape that starts it
+				time.Sleep(2 * time.Second)
+				m.exports(i, "chancery_findings", strings.Join(append(found, "unchecked/warning:0"), " "))
+			}
+		}
+		m.startPod("web")
+		time.Sleep(time.Minute)
+		agree()
+
+		t.Log("only one replica has the agent's report")
+		m.pods[0].Write("roots.pem", "")
+		time.Sleep(2 * time.Minute)
+		agree("agent.reported/warning:1")
+		m.pods[0].CopyRoots()
+		time.Sleep(2 * time.Minute)
+		agree()
+	})
 }

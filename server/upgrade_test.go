@@ -206,6 +206,12 @@ func TestStatusIsCriticalWhileAnUnsupportedAgentRuns(t *testing.T) {
 		m.roll()
 		m.Within(2*time.Minute, namesIt)
 
+		t.Log("the survey tells it from an agent that is missing")
+		absent := must(m.servers[0].agentHealth.SurveyAgents(t.Context(), nil)).GetAbsent()
+		if len(absent) != 1 || !strings.Contains(absent[0].GetName(), "outdated") || absent[0].GetRejection() == "" {
+			t.Errorf("the absent agents are %v", absent)
+		}
+
 		t.Log("`why` learns of it only for its own pod")
 		for pod, want := range map[string]bool{"outdated": true, "api": false} {
 			refusals := m.servers[0].distributor.Agents().Refusals.Matching(func(a hub.Agent) bool { return strings.HasSuffix(a.ID, pod) })

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -16,6 +17,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/api/syncwire"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/notice"
 )
 
@@ -155,13 +157,29 @@ func dialExcept(ctx context.Context, address string, open *Conn) ([]*Conn, error
 		return conn, nil
 	})
 	if err := errors.Join(failures...); err != nil {
-		return slices.DeleteFunc(conns, func(c *Conn) bool { return c == nil }), err
+		conns = slices.DeleteFunc(conns, func(c *Conn) bool { return c == nil })
+		if len(conns) == 0 && open == nil {
+			err = errors.Join(distinctCauses(failures)...)
+		}
+		return conns, err
 	}
 	direct := conns
 	if open != nil {
 		direct = append([]*Conn{open}, conns...)
 	}
 	return append(conns, dialRelayed(ctx, all[0], direct)...), nil
+}
+
+// distinctCauses lists the errors with the same cause once, because a fault of the client's credentials is the same for
+// every server. It keeps each server that is unreachable.
+func distinctCauses(failures []error) []error {
+	seen := map[string]bool{}
+	return collect.Filter(failures, func(err error) bool {
+		cause := cmp.Or(errors.Unwrap(err), err).Error()
+		repeated := seen[cause]
+		seen[cause] = true
+		return !repeated || errors.Is(err, ErrUnreachable)
+	})
 }
 
 // naming adds the target's name to an error that lacks it.

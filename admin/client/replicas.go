@@ -143,16 +143,35 @@ func (all *Replicas) Unreached() (missing []*adminv1.ListedReplica) {
 	return missing
 }
 
+// Missing returns the names of the live replicas that were not reached.
+func (all *Replicas) Missing() (names []string) {
+	for _, l := range all.Unreached() {
+		if !l.GetDead() {
+			names = append(names, l.GetName())
+		}
+	}
+	return names
+}
+
 // Answer is what one replica returned.
 type Answer[T any] struct {
 	*Replica
 	Value T
 }
 
-// Silence describes the live replicas that gave no answer. Each text starts with "replica NAME".
+// Values returns what the replicas returned.
+func Values[T any](answers []Answer[T]) []T {
+	return collect.Map(answers, func(a Answer[T]) T { return a.Value })
+}
+
+// Silence describes the live replicas that gave no answer.
 type Silence struct {
+	// Each of these texts starts with "replica NAME".
 	Failed  []string // they were asked, or dialed
 	Unasked []string // the address does not name them
+
+	Names  []string // of the replicas in both lists, sorted
+	Errors []error  // of the dials and the calls that failed
 }
 
 // All returns both kinds.
@@ -164,19 +183,21 @@ func CallAll[T any](
 	ctx context.Context, all *Replicas, timeout time.Duration, call func(context.Context, *Replica) (T, error),
 ) (answers []Answer[T], s Silence, _ error) {
 	values, errs := Parallel(ctx, all.Reached, timeout, call)
+	if all.Failure != nil {
+		s.Errors = []error{all.Failure}
+	}
 	for i, r := range all.Reached {
 		if errs[i] == nil {
 			answers = append(answers, Answer[T]{r, values[i]})
-		} else {
-			s.Failed = append(s.Failed, didNotAnswer(r.GetReplica(), Explain(all.Address, errs[i])))
+			continue
 		}
+		err := Explain(all.Address, errs[i])
+		s.Failed = append(s.Failed, didNotAnswer(r.GetReplica(), err))
+		s.Names = append(s.Names, r.GetReplica())
+		s.Errors = append(s.Errors, fmt.Errorf("%s: %w", r.Conn.Name, err))
 	}
-	var names []string
-	for _, l := range all.Unreached() {
-		if !l.GetDead() {
-			names = append(names, l.GetName())
-		}
-	}
+	names := all.Missing()
+	s.Names = collect.Distinct(append(s.Names, names...))
 	switch list := strings.Join(names, ", "); {
 	case len(names) == 0:
 	case all.Failure != nil:

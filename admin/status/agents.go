@@ -27,8 +27,6 @@ const (
 	recoveredAfter = 10 * time.Second
 	// maxNamed limits the agents that one line names.
 	maxNamed = 5
-	// shortPodKey is the length to which a survey cuts a pod's key in its lists of absent and returning agents.
-	shortPodKey = len("pod ") + 16
 )
 
 // FetchAgents returns a server's survey of its agents.
@@ -76,13 +74,13 @@ func (in *Installation) assessAgents(answers []*Answer) {
 		}
 	}
 	agents := slices.Concat(slices.Collect(maps.Values(connected))...)
+	in.Roster = newRoster(answers, agents)
 	in.judgeConnected(agents)
-	in.Findings = append(in.Findings, judgeClaims(agents)...)
-	in.Findings = append(in.Findings, judgeAnnotations(agents)...)
 	in.countReleases(agents)
 	rejected := in.judgeHandshakes(answers, agents)
-	in.judgeExpected(answers, connected, rejected)
-	in.judgeAbsent(answers, connected)
+	in.findMissing(answers, connected, rejected)
+	in.judgeMissing(in.Roster.Missing)
+	in.judgeAbsent(answers)
 	unreached := func(a *Answer) bool { return a.Agents.GetUnreached() }
 	if sum.Complete && sum.Connected == 0 && slices.ContainsFunc(answers, unreached) {
 		in.unknown("whether agents can reach the servers: none has connected since the last start, although there " +
@@ -92,19 +90,13 @@ func (in *Installation) assessAgents(answers []*Answer) {
 
 // judgeAbsent names the agents that may be missing a revocation, because no replica has their stream. They may just as
 // well be switched off, so that is not a finding.
-func (in *Installation) judgeAbsent(answers []*Answer, connected map[string][]*adminv1.SurveyedAgent) {
+func (in *Installation) judgeAbsent(answers []*Answer) {
 	seen := map[string]bool{}
-	for key := range connected {
-		if strings.HasPrefix(key, "pod ") {
-			key = key[:min(len(key), shortPodKey)]
-		}
-		seen[key] = true
-	}
 	var absent []string
 	for _, a := range answers {
 		for _, x := range a.Agents.GetAbsent() {
-			if !seen[x.GetKey()] {
-				seen[x.GetKey()] = true
+			if key := x.GetKey(); !seen[key] && !in.Roster.connected[key] && !in.Roster.Refuses(key) {
+				seen[key] = true
 				absent = append(absent, x.GetName())
 			}
 		}
@@ -115,7 +107,8 @@ func (in *Installation) judgeAbsent(answers []*Answer, connected map[string][]*a
 	}
 }
 
-// judgeConnected counts the connected agents, and reports those that cannot get or renew an SVID, or reject the roots.
+// judgeConnected counts the connected agents. It reports those that cannot get or renew an SVID, reject the roots, or
+// have findings of their own.
 func (in *Installation) judgeConnected(agents []*adminv1.SurveyedAgent) {
 	var without, overdue, rejecting, unsettled []string
 	for _, a := range agents {
@@ -150,6 +143,7 @@ func (in *Installation) judgeConnected(agents []*adminv1.SurveyedAgent) {
 	if len(unsettled) > 0 {
 		in.unknown("the health of %s: %s", count(unsettled, "agent"), some(unsettled))
 	}
+	in.Findings = slices.Concat(in.Findings, judgeClaims(agents), judgeAnnotations(agents))
 }
 
 // judgeHandshakes reports the hosts that keep rejecting the server's certificate, and whether there are any. It is only
@@ -174,21 +168,15 @@ func (in *Installation) judgeHandshakes(answers []*Answer, agents []*adminv1.Sur
 	return len(hosts) > 0
 }
 
-// judgeExpected reports the nodes and pods whose agent is connected to no replica. rejected is set if some host keeps
-// rejecting the server's certificate. A missing node agent is then not assumed to be starting.
-func (in *Installation) judgeExpected(answers []*Answer, connected map[string][]*adminv1.SurveyedAgent, rejected bool) {
+// findMissing enters in the roster the expected agents that are connected to no replica. rejected is set if some host
+// keeps rejecting the server's certificate. A missing node agent is then not assumed to be starting.
+func (in *Installation) findMissing(answers []*Answer, connected map[string][]*adminv1.SurveyedAgent, rejected bool) {
 	expected := map[string]*adminv1.ExpectedAgent{}
 	absence := map[string]time.Duration{}
 	informed := map[string]bool{} // the absence comes from a replica that has not just started
-	// returning has the agents that a restarted replica served before. The other replicas cannot know for how long
-	// these were connected there, so their absence is not settled.
-	returning := map[string]bool{}
 	unsynced := map[string]int{}
 	surveys := 0
 	for _, a := range answers {
-		for _, x := range a.Agents.GetReturning() {
-			returning[x.GetKey()] = true
-		}
 		if a.Agents != nil {
 			surveys++
 		}
@@ -209,30 +197,37 @@ func (in *Installation) judgeExpected(answers []*Answer, connected map[string][]
 	}
 	for _, cluster := range slices.Sorted(maps.Keys(unsynced)) {
 		if unsynced[cluster] == surveys {
+			in.Roster.UnsyncedClusters = append(in.Roster.UnsyncedClusters, cluster)
 			in.unknown("the nodes of cluster %s, whose pod watch is not synced", cluster)
 		}
 	}
-	var broken, withoutAgentPod, sidecars, unsettled []string
 	for key, e := range expected {
 		grace := health.Grace("agent.disconnected")
 		if e.GetNode() {
 			in.Agents.Nodes++
 			grace = health.Grace("node.no-agent")
 		}
-		shortKey := key
-		if !e.GetNode() {
-			shortKey = key[:min(len(key), shortPodKey)]
-		}
-		switch settled := absence[key] >= grace && !returning[shortKey]; {
-		case connected[key] != nil && e.GetNode():
+		switch {
+		case connected[key] == nil:
+			// The other replicas cannot know for how long a returning agent was connected to the restarted one.
+			settled := absence[key] >= grace && !in.Roster.returning[shortKey(key)]
+			in.Roster.Missing = append(in.Roster.Missing, MissingAgent{e, settled || (rejected && e.GetAgentPod() != "")})
+		case e.GetNode():
 			in.Agents.NodesConnected++
-		case connected[key] != nil: // a connected sidecar
-		case !in.Agents.Complete: // it may be at a replica that did not report
+		}
+	}
+}
+
+// judgeMissing reports the nodes and pods whose agent is connected to no replica.
+func (in *Installation) judgeMissing(missing []MissingAgent) {
+	var broken, withoutAgentPod, sidecars, unsettled []string
+	for _, e := range missing {
+		switch {
+		case in.Roster.Refuses(e.GetKey()): // the finding agent.unsupported names it
+		case !in.Agents.Complete, !e.settled: // it may be at a replica that did not report, or be starting
 			unsettled = append(unsettled, e.GetName())
-		case e.GetAgentPod() != "" && (settled || rejected):
+		case e.GetAgentPod() != "":
 			broken = append(broken, fmt.Sprintf("%s (agent pod %s)", e.GetName(), e.GetAgentPod()))
-		case !settled:
-			unsettled = append(unsettled, e.GetName())
 		case e.GetNode():
 			withoutAgentPod = append(withoutAgentPod, e.GetName())
 		default:

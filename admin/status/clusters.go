@@ -3,7 +3,6 @@ package status
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -185,17 +184,16 @@ func fetchHierarchy(ctx context.Context, conn grpc.ClientConnInterface) (*adminv
 
 // SurveyClusters asks every replica that an address reaches for its downstream clusters. It fails only if none answers.
 func SurveyClusters(ctx context.Context, address string, now time.Time) ([]Cluster, error) {
-	conns, failures := dialAll(ctx, address)
-	answers, errs := client.Parallel(ctx, conns, callTimeout,
-		func(ctx context.Context, conn *client.Conn) (*adminv1.ListDownstreamResponse, error) {
-			defer conn.Close()
-			answer, err := fetchHierarchy(ctx, conn)
-			return answer, client.Explain(address, err)
-		})
-	if !slices.Contains(errs, nil) {
-		return nil, errors.Join(append(failures, errs...)...)
+	all, err := Surveyor{Timeout: callTimeout}.Dial(ctx, address)
+	if err != nil {
+		return nil, err
 	}
-	return mergeAnswers(answers, now), nil
+	defer all.Close()
+	answers, _, err := client.CallAll(ctx, all, callTimeout,
+		func(ctx context.Context, r *client.Replica) (*adminv1.ListDownstreamResponse, error) {
+			return fetchHierarchy(ctx, r.Conn)
+		})
+	return mergeAnswers(client.Values(answers), now), err
 }
 
 // mergeAnswers is MergeClusters for responses, which tell whether every replica has answered. Some may be nil.

@@ -19,7 +19,9 @@ import (
 
 // Answer is what one replica reported.
 type Answer struct {
+	Replica   *client.Replica // nil unless a Surveyor has asked it
 	State     *health.State
+	JWTKeys   *adminv1.JWTKeyList
 	Agents    *adminv1.SurveyAgentsResponse // nil if AgentsErr is set
 	AgentsErr error
 
@@ -54,6 +56,8 @@ type Installation struct {
 	Findings []health.Finding `json:"-"`
 	// Unknown describes what was not checked, or has not settled.
 	Unknown []string `json:"-"`
+	// Roster has the agents that Agents counts.
+	Roster Roster `json:"-"`
 }
 
 // The kinds of Installation.Presence.
@@ -124,7 +128,7 @@ func Assess(answers []*Answer, failures []error) *Installation {
 	in.count(Replicas, len(answers), len(in.Replicas))
 	in.assessAgents(answers)
 	in.count(Nodes, in.Agents.NodesConnected, in.Agents.Nodes)
-	in.AssessMachines(answers)
+	in.assessMachines(answers)
 	in.assessPeers(answers)
 	slices.SortFunc(in.Replicas, func(a, b ReplicaSummary) int { return strings.Compare(a.Name, b.Name) })
 	return in

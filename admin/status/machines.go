@@ -22,8 +22,8 @@ type AbsentMachine struct {
 // String returns the name and the last contact.
 func (m AbsentMachine) String() string { return m.Name + ", last seen " + text.Time(m.LastSeen) }
 
-// AssessMachines compares the enrolled machines with the connected ones. Assess calls it.
-func (in *Installation) AssessMachines(answers []*Answer) {
+// assessMachines compares the enrolled machines with the connected ones.
+func (in *Installation) assessMachines(answers []*Answer) {
 	answers = collect.Filter(answers, func(a *Answer) bool { return a.Agents.GetMachines() != nil })
 	if len(answers) == 0 {
 		return
@@ -46,6 +46,7 @@ func (in *Installation) AssessMachines(answers []*Answer) {
 		switch {
 		case m.MissedRecovery:
 			missed = append(missed, m)
+		case in.Roster.Refuses("machine " + m.Name): // the finding agent.unsupported names it
 		case m.Transient: // its absence is normal
 		case overdue:
 			gone = append(gone, m)

@@ -25,6 +25,9 @@ type Report struct {
 
 	Installation *Installation `json:"installation,omitempty"` // absent if no server answered
 	Production   *Production   `json:"production,omitempty"`   // set by a server's own checks
+
+	// Answers are those of the replicas, from which the report was made.
+	Answers []*Answer `json:"-"`
 }
 
 // Production is what one server knows of the list in docs/install/production.md.
@@ -61,6 +64,7 @@ func (r *Report) AddUnknown(what ...string) {
 func (in *Installation) Report(answers []*Answer) *Report {
 	in.AssessClusters(answers)
 	in.excuseUpgrade(answers)
+	in.excuseUpgradedAgents(answers)
 	in.AssessWorkloads(collect.Map(answers, func(a *Answer) *WorkloadsAnswer {
 		a.Workloads.Replica = a.Name()
 		a.Findings = a.Workloads.WithoutCovered(a.Findings)
@@ -69,6 +73,7 @@ func (in *Installation) Report(answers []*Answer) *Report {
 	r := NewReport(append(in.Findings, mergeFindings(answers)...))
 	r.CA = answers[0].State
 	r.Installation = in
+	r.Answers = answers
 	r.AddUnknown(in.Unknown...)
 	return r
 }
@@ -102,9 +107,9 @@ func mergeFindings(answers []*Answer) []health.Finding {
 	return all
 }
 
-// addInjection takes the result of portforward.ProbeInjection. Most viewers may not create pods, so a probe that cannot
+// AddInjection takes the result of portforward.ProbeInjection. Most viewers may not create pods, so a probe that cannot
 // run does not make the report incomplete.
-func (r *Report) addInjection(err error) {
+func (r *Report) AddInjection(err error) {
 	if errors.Is(err, portforward.ErrInjection) {
 		r.Findings = append(r.Findings, health.Found("injection.failing", health.Critical, "the API server", "%v", err))
 		health.Sort(r.Findings)

@@ -1,11 +1,9 @@
 package status
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"sync"
 	"time"
 
@@ -26,77 +24,87 @@ type Examiner func(context.Context, *client.Conn, *health.State) ([]health.Findi
 // Survey asks every replica that an admin address reaches, and reports on the whole installation. It fails if none
 // answers. examine may be nil, and then health.Judge is used.
 func Survey(ctx context.Context, address string, examine Examiner) (*Report, error) {
-	conns, failures := dialAll(ctx, address)
-	injection := make(chan error, 1)
-	if len(conns) > 0 {
-		go func() { injection <- portforward.ProbeInjection(ctx, address) }()
-	}
-	replies, errs := client.Each(conns, func(conn *client.Conn) (*Answer, error) {
-		return ask(ctx, address, conn, examine)
-	})
-	var answers []*Answer
-	for i, a := range replies {
-		defer conns[i].Close()
-		if errs[i] != nil {
-			failures = append(failures, fmt.Errorf("%s: %w", conns[i].Name, errs[i]))
-		} else if !slices.ContainsFunc(answers, func(x *Answer) bool { return x.Name() == a.Name() }) {
-			answers = append(answers, a) // two addresses may reach one replica
-		}
-	}
-	if len(answers) == 0 {
-		return nil, cmp.Or(cmp.Or(errs...), errors.Join(failures...))
-	}
-	r := Assess(answers, failures).Report(answers)
-	r.addInjection(<-injection)
-	return r, nil
-}
-
-// ask collects one replica's answer. If only the survey of its agents, clusters or workloads fails, that error is part
-// of the answer.
-func ask(ctx context.Context, address string, conn *client.Conn, examine Examiner) (*Answer, error) {
-	limited, cancel := context.WithTimeout(ctx, callTimeout)
-	defer cancel()
-	a, _, err := FetchAnswer(limited, conn)
+	s := Surveyor{Timeout: callTimeout, Examine: examine}
+	all, err := s.Dial(ctx, address)
 	if err != nil {
-		return nil, explain(address, err)
+		return nil, err
 	}
-	var wg sync.WaitGroup
-	defer wg.Wait()
-	wg.Go(func() { a.Workloads = FetchWorkloads(ctx, conn) })
-	a.Agents, a.AgentsErr = FetchAgents(limited, conn, new(adminv1.SurveyAgentsRequest), largeResponse)
-	a.FetchClusters(limited, conn)
-	if examine != nil {
-		a.Findings, err = examine(ctx, conn, a.State)
+	defer all.Close()
+	injection := make(chan error, 1)
+	go func() { injection <- portforward.ProbeInjection(ctx, address) }()
+	r, err := s.Ask(ctx, all)
+	if err == nil {
+		r.AddInjection(<-injection)
 	}
-	return a, err
+	return r, err
 }
 
-// dialAll connects to the servers of an address, and returns the errors of those that fail. If all fail, errors with
-// the same cause are listed once, except that each unreachable server is named.
-func dialAll(ctx context.Context, address string) (conns []*client.Conn, failures []error) {
-	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+// Surveyor has the steps of Survey, for a caller that keeps its connections.
+type Surveyor struct {
+	Timeout time.Duration // of the connections, and of each round of calls
+	Examine Examiner      // optional
+}
+
+// Dial connects to the replicas. FindingOf understands its error.
+func (s Surveyor) Dial(ctx context.Context, address string) (*client.Replicas, error) {
+	ctx, cancel := context.WithTimeout(ctx, s.Timeout)
 	defer cancel()
 	if !client.IsRemote(address) {
 		if err := client.Probe(ctx, address); err != nil {
-			return nil, []error{queryError(address, err)}
+			return nil, queryError(address, err)
 		}
 	}
-	conns, err := client.DialAll(ctx, address)
-	joined, ok := err.(interface{ Unwrap() []error })
-	if err == nil {
-		return conns, nil
-	} else if !ok || len(conns) > 0 {
-		return conns, []error{err}
+	all, err := client.DialReplicas(ctx, address)
+	if status.Code(err) == codes.DeadlineExceeded {
+		return nil, s.explain(address, err)
 	}
-	seen := map[string]bool{} // a fault of the client's credentials is the same for every server
-	for _, err := range joined.Unwrap() {
-		cause := cmp.Or(errors.Unwrap(err), err).Error()
-		if !seen[cause] || errors.Is(err, client.ErrUnreachable) {
-			seen[cause] = true
-			failures = append(failures, err)
+	return all, err
+}
+
+// Ask asks the replicas that were reached, and joins their answers. It fails if none answers.
+func (s Surveyor) Ask(ctx context.Context, all *client.Replicas) (*Report, error) {
+	replies, errs := client.Each(all.Reached, func(r *client.Replica) (*Answer, error) {
+		return s.askOne(ctx, all.Address, r)
+	})
+	var answers []*Answer
+	var failures []error
+	if all.Failure != nil {
+		failures = append(failures, all.Failure)
+	}
+	for i, a := range replies {
+		if errs[i] != nil {
+			failures = append(failures, fmt.Errorf("%s: %w", all.Reached[i].Conn.Name, errs[i]))
+		} else {
+			answers = append(answers, a)
 		}
 	}
-	return conns, failures
+	if len(answers) == 0 {
+		return nil, errs[0]
+	}
+	return Assess(answers, failures).Report(answers), nil
+}
+
+// askOne collects one replica's answer. If only the survey of its agents, clusters or workloads fails, that error is
+// part of the answer.
+func (s Surveyor) askOne(ctx context.Context, address string, r *client.Replica) (*Answer, error) {
+	if r.GetScoped() {
+		return nil, ErrScoped // so that a team's status causes no refusal in the audit log
+	}
+	limited, cancel := context.WithTimeout(ctx, s.Timeout)
+	defer cancel()
+	a, err := fetchAnswer(limited, r)
+	if err != nil {
+		return nil, s.explain(address, err)
+	}
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	wg.Go(func() { a.Workloads = fetchWorkloads(ctx, r.Conn, s.Timeout) })
+	wg.Go(func() { a.FetchClusters(limited, r.Conn) })
+	a.Agents, a.AgentsErr = FetchAgents(limited, r.Conn, new(adminv1.SurveyAgentsRequest), largeResponse)
+	if s.Examine != nil {
+		a.Findings, err = s.Examine(ctx, r.Conn, a.State)
+	}
+	return a, err
 }
 
 // callTimeout bounds a call to a server.
@@ -113,42 +121,44 @@ var (
 	ErrScoped = errors.New("you manage only a scope, and this needs the role viewer")
 )
 
+// silentError is an ErrSilent with the time that the server had.
+type silentError struct{ timeout time.Duration }
+
+func (e silentError) Error() string { return fmt.Sprintf("%v within %s", ErrSilent, e.timeout) }
+
+func (e silentError) Unwrap() error { return ErrSilent }
+
 func queryError(address string, err error) error {
 	return fmt.Errorf("querying the server %s: %w", client.Describe(address), err)
 }
 
-// FetchAnswer returns a replica's state and findings, and its JWT keys.
-func FetchAnswer(ctx context.Context, conn *client.Conn) (*Answer, *adminv1.JWTKeyList, error) {
-	if r, err := client.Identify(ctx, conn); err != nil || r.GetScoped() {
-		return nil, nil, cmp.Or(err, ErrScoped) // so that a team's status causes no refusal in the audit log
-	}
-	resp, err := chanceryv1.NewAdminClient(conn).GetStatus(ctx, new(chanceryv1.GetStatusRequest))
+// fetchAnswer returns a replica's state, with its findings and JWT keys.
+func fetchAnswer(ctx context.Context, r *client.Replica) (*Answer, error) {
+	resp, err := chanceryv1.NewAdminClient(r.Conn).GetStatus(ctx, new(chanceryv1.GetStatusRequest))
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 	s, err := StateOf(resp)
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
-	keys, err := adminv1.NewJWTKeysClient(conn).ListJWTKeys(ctx, new(adminv1.ListJWTKeysRequest))
+	keys, err := adminv1.NewJWTKeysClient(r.Conn).ListJWTKeys(ctx, new(adminv1.ListJWTKeysRequest))
 	if err != nil {
-		return nil, nil, fmt.Errorf("querying the server's JWT keys: %w", err)
+		return nil, fmt.Errorf("querying the server's JWT keys: %w", err)
 	}
-	followed, err := adminv1.NewSPIREClient(conn).GetFollowed(ctx, new(adminv1.GetFollowedRequest))
+	followed, err := adminv1.NewSPIREClient(r.Conn).GetFollowed(ctx, new(adminv1.GetFollowedRequest))
 	if err != nil {
-		return nil, nil, fmt.Errorf("querying the server about SPIRE's bundle: %w", err)
+		return nil, fmt.Errorf("querying the server about SPIRE's bundle: %w", err)
 	}
 	AddKeys(s, keys, followed)
-	return &Answer{State: s, Findings: health.Judge(s)}, keys, nil
+	return &Answer{Replica: r, State: s, JWTKeys: keys, Findings: health.Judge(s)}, nil
 }
 
-// explain makes an error of FetchAnswer readable.
-func explain(address string, err error) error {
+// explain makes the error of a call readable.
+func (s Surveyor) explain(address string, err error) error {
 	switch code := status.Code(err); {
-	case errors.Is(err, ErrScoped):
-		return err
 	case code == codes.DeadlineExceeded:
-		return queryError(address, fmt.Errorf("%w within %s", ErrSilent, callTimeout))
+		return queryError(address, silentError{s.Timeout})
 	case client.IsRemote(address) || code == codes.Unimplemented:
 		return client.Explain(address, err)
 	}
@@ -157,15 +167,15 @@ func explain(address string, err error) error {
 
 // FindingOf converts an error from Survey to a finding, if it describes the server's health.
 func FindingOf(err error, socket string) (health.Finding, bool) {
-	switch {
+	switch silent, isSilent := errors.AsType[silentError](err); {
 	case errors.Is(err, client.ErrDown):
 		return health.Found("server.down", health.Critical, "server", "is not listening on %s%s",
 			socket, client.SocketHint(socket)), true
 	case errors.Is(err, client.ErrUnreachable):
 		return health.Found("server.down", health.Critical, "server", "is unreachable: %v", err), true
-	case errors.Is(err, ErrSilent):
+	case isSilent:
 		return health.Found("server.silent", health.Critical, "server", "did not respond on %s within %s",
-			socket, callTimeout), true
+			socket, silent.timeout), true
 	}
 	return health.Finding{}, false
 }

@@ -59,10 +59,10 @@ type WorkloadsAnswer struct {
 	describe func(keys []uint64) (*adminv1.WorkloadSurvey, error)
 }
 
-// FetchWorkloads returns a server's survey of workloads. CheckWorkloads may use the connection and the context again.
-func FetchWorkloads(ctx context.Context, conn grpc.ClientConnInterface) *WorkloadsAnswer {
+// fetchWorkloads returns a server's survey of workloads. CheckWorkloads may use the connection and the context again.
+func fetchWorkloads(ctx context.Context, conn grpc.ClientConnInterface, timeout time.Duration) *WorkloadsAnswer {
 	a := &WorkloadsAnswer{describe: func(keys []uint64) (*adminv1.WorkloadSurvey, error) {
-		ctx, cancel := context.WithTimeout(ctx, callTimeout)
+		ctx, cancel := context.WithTimeout(ctx, timeout)
 		defer cancel()
 		q := &adminv1.SurveyWorkloadsRequest{Describe: keys}
 		return adminv1.NewFleetClient(conn).SurveyWorkloads(ctx, q, largeResponse)

@@ -19,12 +19,12 @@ type assurance struct {
 func (a *assurance) Unlisted() int { return a.Delivered - len(a.DeliveredTo) }
 
 // fetchAssurance adds up the counts of all replicas. If a replica does not answer, the page gets a note.
-func fetchAssurance(ctx context.Context, survey *Survey) *assurance {
-	answers, err := Gather(survey, func(c *client.Conn) (*adminv1.ListLaggingResponse, error) {
+func fetchAssurance(ctx context.Context, visit *Visit) *assurance {
+	answers, err := Ask(ctx, visit, func(c *client.Conn) (*adminv1.ListLaggingResponse, error) {
 		return adminv1.NewInspectionClient(c).ListLagging(ctx, &adminv1.ListLaggingRequest{Assurance: true})
 	})
 	if err != nil {
-		survey.AddGap("Some consumers could not be counted: " + err.Error())
+		visit.AddGap("Some consumers could not be counted: " + err.Error())
 	}
 	a := new(assurance)
 	listed := map[uint64]bool{}

@@ -32,8 +32,8 @@ type authority struct {
 	JWT   *adminv1.JWTKeyList
 }
 
-func loadAuthority(_ context.Context, survey *Survey, _ url.Values) (any, error) {
-	return &authority{Chain: chainOf(survey.State()), JWT: survey.Replicas[0].jwt}, nil
+func loadAuthority(_ context.Context, visit *Visit, _ url.Values) (any, error) {
+	return &authority{Chain: chainOf(visit.State()), JWT: visit.Replicas[0].JWTKeys}, nil
 }
 
 // chainOf returns the CA certificates as a forest: each follows the one that signed it, and those in use come first.

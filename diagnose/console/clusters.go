@@ -29,25 +29,27 @@ func (c *clusters) Style(state string) string {
 	}[state]
 }
 
-func loadClusters(_ context.Context, survey *Survey, query url.Values) (any, error) {
-	survey.judge()
-	for _, r := range survey.Replicas {
-		if err := r.answer.ClustersErr; err != nil {
-			survey.AddGap("Replica " + r.Name + " did not report its clusters: " + survey.explain(err).Error())
+func loadClusters(_ context.Context, visit *Visit, query url.Values) (any, error) {
+	for _, r := range visit.Replicas {
+		if err := r.ClustersErr; err != nil {
+			visit.AddGap("Replica " + r.Name() + " did not report its clusters: " + visit.explain(err).Error())
 		}
 	}
 	v := &clusters{Search: query.Get("q"), own: map[string]bool{}}
-	for _, c := range survey.State().Certs {
+	for _, c := range visit.State().Certs {
 		v.own[c.ID] = v.own[c.ID] || c.Kind == health.KindRoot
 	}
-	rows := collect.Filter(survey.Clusters, func(c status.Cluster) bool {
+	rows := collect.Filter(visit.Clusters(), func(c status.Cluster) bool {
 		roots := strings.Join(c.Roots, " ")
 		details := strings.Join(c.Details(), " ")
-		return survey.Search.Matches(c.Name, c.State, c.Version, c.Phase, roots, details)
+		return visit.Search.Matches(c.Name, c.State, c.Version, c.Phase, roots, details)
 	})
 	v.Listing = Paginate(rows, "clusters", query)
 	return v, nil
 }
 
 // ClusterCounts returns how many downstream clusters are in each state.
-func (s *Survey) ClusterCounts() string { return status.CountClusters(s.Clusters) }
+func (v *Visit) ClusterCounts() string { return status.CountClusters(v.Clusters()) }
+
+// Clusters returns the downstream clusters, those with problems first.
+func (v *Visit) Clusters() []status.Cluster { return v.Installation().Clusters }

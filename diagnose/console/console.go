@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/chancery-project/chancery/admin/portforward"
 	"github.com/chancery-project/chancery/diagnose/why"
 	"github.com/chancery-project/chancery/internal/limits"
 )
@@ -48,6 +49,7 @@ type Console struct {
 	port      string
 	session   *session
 	servers   *servers
+	injection *injectionProbe
 	mux       *http.ServeMux
 	pages     []Page
 	templates *template.Template
@@ -66,6 +68,9 @@ func Listen(c Config) (*Console, error) {
 	port := strconv.Itoa(l.Addr().(*net.TCPAddr).Port)
 	x := &Console{listener: l, port: port, session: newSession(port, c.Announce, templates),
 		servers: &servers{address: c.Admin}, mux: http.NewServeMux(), pages: caPages(c.Checks), templates: templates}
+	x.injection = &injectionProbe{probe: func(ctx context.Context) error {
+		return portforward.ProbeInjection(ctx, c.Admin)
+	}}
 	for _, extension := range c.Extensions {
 		x.pages = append(x.pages, extension.Pages...)
 	}

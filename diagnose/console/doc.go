@@ -1,7 +1,7 @@
 // Package console serves the read-only web console of `chancery ui` on a loopback address.
 //
-// Each page is rendered from answers that the replicas give during the request, so it never shows cached health. Only
-// RPCs that a viewer may call are used.
+// Each request makes the survey of `chancery status`, and the page shows that report. Only the probe of the injection
+// webhook is shared among requests, for up to a minute. The console uses only RPCs that a viewer may call.
 //
 // # Pages
 //
@@ -11,7 +11,8 @@
 // "revoked" lists revoked certificates.
 //
 // Overview and Rotation update themselves. Every other page checks the servers' health every 10 seconds, and is loaded
-// again when a replica stops or starts to answer.
+// again when a replica stops, starts or restarts, or when the counts of agents, workloads or refusals change. A paused
+// page, and one that has searched the logs, is loaded again only for a replica.
 //
 // A search of Identities or Revocations for a whole serial, a SPIFFE ID or its path also reads the issuance logs. It
 // makes the calls of `revoke --dry-run` and `log search`, so the audit log records those. An identity matches in all of
@@ -22,5 +23,6 @@
 //
 // The console checks the Host header, and accepts only GET. The session's cookie is HttpOnly and SameSite. Browsers
 // send a cookie to every port of a host, so the console limits it to a random path. Stopping the command ends all
-// sessions. A sandboxed browser may be unable to read open.html, and must then be given the printed URL.
+// sessions. The browser keeps the path in its local storage, which belongs to one port, so that the page for a used
+// sign-in URL can link to it. A sandboxed browser may be unable to read open.html, and must then be given the printed URL.
 package console

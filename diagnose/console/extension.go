@@ -29,8 +29,8 @@ type Page struct {
 	Template string
 	Load     Loader
 
-	byNode bool // it needs the agents of each node
+	looksUp bool // a search for a serial or an identity reads the issuance logs
 }
 
 // Loader returns the data of a page for the parameters of its URL. It is called only if a replica has answered.
-type Loader func(ctx context.Context, survey *Survey, query url.Values) (any, error)
+type Loader func(ctx context.Context, visit *Visit, query url.Values) (any, error)

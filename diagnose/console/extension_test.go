@@ -13,9 +13,9 @@ import (
 // greeter is an extension with one page.
 var greeter = Extension{
 	Pages: []Page{{Path: "hello", Title: "Hello", Template: "hello",
-		Load: func(_ context.Context, survey *Survey, query url.Values) (any, error) {
-			survey.AddGap("Some are asleep.")
-			return query.Get("to") + " of " + survey.State().TrustDomain, nil
+		Load: func(_ context.Context, visit *Visit, query url.Values) (any, error) {
+			visit.AddGap("Some are asleep.")
+			return query.Get("to") + " of " + visit.State().TrustDomain, nil
 		}}},
 	Files: fstest.MapFS{"templates/hello.html": {
 		Data: []byte(`{{define "hello"}}{{template "top" .}}Hello, {{.Data}}{{template "bottom" .}}{{end}}`),

@@ -29,11 +29,11 @@ type identities struct {
 	Logged        Listing[*logged] // the certificates that Lookup found in the logs
 }
 
-func loadIdentities(ctx context.Context, survey *Survey, query url.Values) (any, error) {
+func loadIdentities(ctx context.Context, visit *Visit, query url.Values) (any, error) {
 	v := &identities{Search: query.Get("q"), Sort: query.Get("sort"), Node: query.Get("node"),
 		Cluster: query.Get("cluster"), Range: rangeOf(query.Get("expires")),
 		Unfiltered: Link("identities", nil, "q", query.Get("q"), "sort", query.Get("sort"))}
-	now := survey.Now()
+	now := visit.Now()
 	q := &adminv1.IdentityQuery{Search: v.Search, Node: v.Node, Cluster: v.Cluster, ByExpiry: v.Sort == "expiry",
 		Limit: PageSize, ExpiryBounds: expiryBounds(now), Cursor: parseCursor(query.Get("after"))}
 	if before := parseCursor(query.Get("before")); before != nil {
@@ -42,11 +42,11 @@ func loadIdentities(ctx context.Context, survey *Survey, query url.Values) (any,
 	}
 	if s := subjectOf(v.Search); s != (subject{}) {
 		// The logs are searched too, because the replicas list only the newest certificate of each connected holder.
-		revoked, err := fetchRevocations(ctx, survey)
+		revoked, err := fetchRevocations(ctx, visit)
 		if err != nil {
 			return nil, err
 		}
-		v.Lookup, err = lookUp(ctx, survey, s, revoked.Revocations)
+		v.Lookup, err = lookUp(ctx, visit, s, revoked.Revocations)
 		if err != nil {
 			return nil, err
 		}
@@ -56,18 +56,17 @@ func loadIdentities(ctx context.Context, survey *Survey, query url.Values) (any,
 	if v.Range != nil {
 		q.ExpiresAfter, q.ExpiresBy = v.Range.bounds(now)
 	}
-	rows, counts, err := fetchIdentities(ctx, survey, q)
+	rows, counts, err := fetchIdentities(ctx, visit, q)
 	if err == nil && len(rows) == 0 && counts.Matching > 0 { // the rows beyond the cursor are gone
 		q.Cursor = nil
 		q.Backward = false
-		rows, counts, err = fetchIdentities(ctx, survey, q)
+		rows, counts, err = fetchIdentities(ctx, visit, q)
 	}
 	if err != nil {
 		return nil, err
 	}
-	survey.judge()
-	if survey.absent > 0 {
-		survey.AddGap(plural(survey.absent, "machine is",
+	if absent := len(visit.Installation().AbsentMachines); absent > 0 {
+		visit.AddGap(plural(absent, "machine is",
 			"machines are") + " connected to no replica. The certificates of " +
 			"absent agents are not listed, and may expire sooner. `chancery status --verbose` names the machines.")
 	}
@@ -118,10 +117,10 @@ func (s *identitySource) ask(ctx context.Context, q *adminv1.IdentityQuery) (err
 // fetchIdentities returns a page of the certificates of all replicas. It counts each holder once, although two replicas
 // report one that has moved between them.
 func fetchIdentities(
-	ctx context.Context, survey *Survey, q *adminv1.IdentityQuery,
+	ctx context.Context, visit *Visit, q *adminv1.IdentityQuery,
 ) ([]*adminv1.IdentityInUse, *adminv1.IdentityCounts, error) {
-	q.WantHolders = len(survey.Replicas) > 1
-	sources, err := Gather(survey, func(c *client.Conn) (*identitySource, error) {
+	q.WantHolders = len(visit.Replicas) > 1
+	sources, err := Ask(ctx, visit, func(c *client.Conn) (*identitySource, error) {
 		s := &identitySource{conn: c}
 		return s, s.ask(ctx, q)
 	})
@@ -129,7 +128,7 @@ func fetchIdentities(
 		return nil, nil, err
 	}
 	if err := removeSuperseded(ctx, sources, q); err != nil {
-		return nil, nil, survey.explain(err)
+		return nil, nil, visit.explain(err)
 	}
 	var rows []*adminv1.IdentityInUse
 	var omitted uint64
@@ -146,7 +145,7 @@ func fetchIdentities(
 		}
 	}
 	if omitted > 0 {
-		survey.AddGap(fmt.Sprintf("The list lacks %s, because there are too many.",
+		visit.AddGap(fmt.Sprintf("The list lacks %s, because there are too many.",
 			plural(omitted, "certificate", "certificates")))
 	}
 	slices.SortFunc(rows, paging.Compare(q))

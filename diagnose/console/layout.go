@@ -2,46 +2,63 @@ package console
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 	"strings"
 
 	"github.com/chancery-project/chancery/admin/status"
-	"github.com/chancery-project/chancery/api/syncwire"
 	"github.com/chancery-project/chancery/internal/collect"
 )
 
-// layout is the argument of every page's template: the navigation, the survey, and the page's own data.
+// layout is the argument of every page's template: the navigation, the visit, and the page's own data.
 type layout struct {
 	Page  Page
 	Pages []Page
 	Self  string // a link to this page
-	*Survey
+	*Visit
 	Data  any
 	Error string // why there is no Data
+	// SearchesLogs is set if the page is too costly to load again for each agent that connects.
+	SearchesLogs bool
 }
 
 // ListsProblems reports whether the page shows the findings, so that the layout need not summarize them.
 func (l *layout) ListsProblems() bool { return l.State() == nil || l.Page.Path == "" }
 
-// Answering returns the sorted names of the replicas that answered, such as "[a][b]". A page is loaded again when this
+// Answering names the replicas that answered, with the start of each. Even a paused page is loaded again when this
 // changes.
 func (l *layout) Answering() string {
-	names := collect.Map(l.Replicas, func(r *replica) string { return "[" + r.Name + "]" }) // a name may be empty
-	return strings.Join(slices.Sorted(slices.Values(names)), "")
+	runs := collect.Map(l.Replicas, func(a *status.Answer) string {
+		return fmt.Sprintf("[%s %d]", a.Name(), timeOf(a.State.Started).UnixMilli())
+	})
+	return strings.Join(slices.Sorted(slices.Values(runs)), "")
 }
 
-// Releases names the releases of the replicas that answered.
+// Population sums up what the replicas know of agents, workloads and refusals. A replica learns those anew after a
+// restart, so a page without live updates is loaded again when this changes.
+func (l *layout) Population() string {
+	in := l.Installation()
+	return fmt.Sprint(in.Agents.Connected, in.Roster.Reconnecting(), in.Workloads, l.Refused(), len(l.Report.Unknown))
+}
+
+// Unchecked reports whether something was not checked, or has not settled.
+func (l *layout) Unchecked() bool {
+	return len(l.Report.Unknown) > 0 || l.Installation().Roster.Reconnecting() > 0
+}
+
+// Releases names the releases of the servers, and those of the agents unless they are the same.
 func (l *layout) Releases() string {
-	counts := status.ReleaseCounts{}
-	for _, r := range l.Replicas {
-		counts[cmp.Or(r.State.Release, syncwire.UnknownRelease)]++
+	releases := l.Installation().Releases
+	servers := releases.Servers.String()
+	if agents := releases.Agents.String(); agents != "" && (agents != servers || len(releases.Agents) > 1) {
+		return "Servers " + servers + "; agents " + agents
 	}
-	return counts.String()
+	return "Release " + servers
 }
 
 // Lists reports whether the navigation has an entry for a page. Only a parent CA has clusters.
 func (l *layout) Lists(p Page) bool {
-	return p.Section == "" && (p.Path != "clusters" || len(l.Clusters) > 0 || l.Page.Path == p.Path)
+	return p.Section == "" && (p.Path != "clusters" || len(l.Clusters()) > 0 || l.Page.Path == p.Path)
 }
 
 // Tabs returns the pages that share this page's entry in the navigation.
@@ -55,9 +72,11 @@ func (l *layout) Tabs() []Page {
 // not repeat, and Rest is the path. For any other ID, Own is empty.
 type spiffeID struct{ Own, Rest string }
 
-// ID splits a SPIFFE ID.
+// ID splits a SPIFFE ID. During a migration it does not, because a path could then be in either trust domain.
 func (l *layout) ID(id string) spiffeID {
-	if own := "spiffe://" + l.State().TrustDomain; strings.HasPrefix(id, own+"/") {
+	state := l.State()
+	migrating := state.Rotation != nil && state.Rotation.ToDomain != ""
+	if own := "spiffe://" + state.TrustDomain; !migrating && strings.HasPrefix(id, own+"/") {
 		return spiffeID{own, id[len(own):]}
 	}
 	return spiffeID{Rest: id}

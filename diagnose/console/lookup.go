@@ -3,6 +3,7 @@ package console
 import (
 	"cmp"
 	"context"
+	"encoding/hex"
 	"slices"
 	"strings"
 	"time"
@@ -28,6 +29,8 @@ const (
 	lookupTimeout = time.Minute
 	// minSerial is the number of hex digits from which a search is a serial, and not a word such as "db".
 	minSerial = 16
+	// minSerialPart is the number of hex digits from which a search may be a part of a serial.
+	minSerialPart = 8
 )
 
 // subject is what a search names. At most one field is set.
@@ -48,6 +51,32 @@ func subjectOf(search string) subject {
 	return subject{}
 }
 
+// serialPart returns a search in lower case if it may be a part of a serial, such as the end that a table shows.
+func serialPart(search string) string {
+	part := strings.ToLower(strings.ReplaceAll(strings.TrimLeft(strings.TrimSpace(search), "…."), ":", ""))
+	if len(part) < minSerialPart || strings.Trim(part, "0123456789abcdef") != "" {
+		return ""
+	}
+	return part
+}
+
+// mayLookUp reports whether a search may lead to a lookup.
+func mayLookUp(search string) bool { return subjectOf(search) != subject{} || serialPart(search) != "" }
+
+// completeSerial returns the serial of the only certificate in use that has this part, or "".
+func completeSerial(ctx context.Context, visit *Visit, part string) string {
+	rows, _, err := fetchIdentities(ctx, visit, &adminv1.IdentityQuery{Search: part, Limit: PageSize})
+	if err != nil {
+		return "" // the page then asks for the whole serial
+	}
+	serials := collect.Map(rows, func(x *adminv1.IdentityInUse) string { return hex.EncodeToString(x.GetSerial()) })
+	serials = collect.Distinct(collect.Filter(serials, func(s string) bool { return strings.Contains(s, part) }))
+	if len(serials) != 1 {
+		return ""
+	}
+	return serials[0]
+}
+
 // lookup is what the logs say about a subject.
 type lookup struct {
 	subject
@@ -66,10 +95,10 @@ type logged struct {
 }
 
 // lookUp returns the certificates that a revocation of the subject would affect, and the subject's expired ones.
-func lookUp(ctx context.Context, survey *Survey, s subject, revocations []*chanceryv1.Revocation) (*lookup, error) {
-	lineage, err := client.FetchLineage(ctx, survey.Replicas[0].conn)
+func lookUp(ctx context.Context, visit *Visit, s subject, revocations []*chanceryv1.Revocation) (*lookup, error) {
+	lineage, err := client.FetchLineage(ctx, visit.leader())
 	if err != nil {
-		return nil, survey.explain(err)
+		return nil, visit.explain(err)
 	}
 	l := &lookup{subject: s}
 	var ids []string
@@ -80,29 +109,29 @@ func lookUp(ctx context.Context, survey *Survey, s subject, revocations []*chanc
 		ids = []string{s.ID}
 	}
 	predicates := revocation.NewPredicates(lineage, collect.Map(revocations, client.RevocationOf))
-	found, err := Gather(survey, func(c *client.Conn) ([]*logged, error) { return l.search(ctx, c, ids) })
+	found, err := Ask(ctx, visit, func(c *client.Conn) ([]*logged, error) { return l.search(ctx, c, ids) })
 	l.Certificates = slices.Concat(found...)
-	l.Complete = len(found) == len(survey.Replicas) && len(survey.Unasked) == 0
+	l.Complete = len(found) == len(visit.Replicas) && len(visit.Unasked) == 0
 	if err != nil {
-		survey.AddGap("The issuance log could not be searched: " + err.Error())
+		visit.AddGap("The issuance log could not be searched: " + err.Error())
 	}
-	for _, r := range survey.State().Store.Replicas {
+	for _, r := range visit.State().Store.Replicas {
 		if r.DeclaredDead != nil {
 			l.Complete = false
-			survey.AddGap("The issuance log of replica " + r.Name + " was not searched, because it is declared dead.")
+			visit.AddGap("The issuance log of replica " + r.Name + " was not searched, because it is declared dead.")
 		}
 	}
 	// Revoking a serial also revokes the certificates that were renewed from it. To tell whether this serial is one of
 	// those, the history must include its ancestors, and be in the order of issuance.
 	history := l.Certificates
 	if s.Serial != "" && len(predicates.Serials) > 0 {
-		history = slices.Concat(fetchAncestors(ctx, survey, l.Certificates, lineage), history)
+		history = slices.Concat(fetchAncestors(ctx, visit, l.Certificates, lineage), history)
 	}
 	slices.SortStableFunc(history, func(a, b *logged) int { return a.Time.Compare(b.Time) })
 	intents := collect.Map(history, func(c *logged) *audit.Record { return c.Record })
 	for i, covering := range predicates.Covering(intents) {
 		c := history[i]
-		c.Expired = !survey.Now().Before(timeOf(c.NotAfter))
+		c.Expired = !visit.Now().Before(timeOf(c.NotAfter))
 		c.RevokedBy = collect.Map(covering, func(i int) *chanceryv1.Revocation { return revocations[i] })
 	}
 	slices.SortStableFunc(l.Certificates, func(a, b *logged) int { return b.Time.Compare(a.Time) })
@@ -140,15 +169,15 @@ func (l *lookup) search(ctx context.Context, c *client.Conn, ids []string) ([]*l
 
 // fetchAncestors returns all certificates of an identity if one of the given certificates is a renewal. The intent of a
 // renewal may not name all the certificates that it descends from.
-func fetchAncestors(ctx context.Context, survey *Survey, of []*logged, lineage client.Lineage) []*logged {
+func fetchAncestors(ctx context.Context, visit *Visit, of []*logged, lineage client.Lineage) []*logged {
 	i := slices.IndexFunc(of, func(c *logged) bool { return len(ca.AncestorsOf(c.Record)) > 0 })
 	if i < 0 {
 		return nil
 	}
 	ids := lineage.NamesOf(document.IdentityPath(of[i].SPIFFEID))
-	found, err := Gather(survey, func(c *client.Conn) ([]*logged, error) { return searchIdentity(ctx, c, ids) })
+	found, err := Ask(ctx, visit, func(c *client.Conn) ([]*logged, error) { return searchIdentity(ctx, c, ids) })
 	if err != nil {
-		survey.AddGap("It is not known whether the certificate was renewed from a revoked one: " + err.Error())
+		visit.AddGap("It is not known whether the certificate was renewed from a revoked one: " + err.Error())
 	}
 	return slices.Concat(found...)
 }

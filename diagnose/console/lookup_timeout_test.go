@@ -55,7 +55,7 @@ func TestALogSearchOutlastsAPageButEnds(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			c.servers.conns = []*client.Conn{conn}
+			c.servers.replicas = &client.Replicas{Reached: []*client.Replica{{Conn: conn}}}
 			defer c.servers.close()
 
 			began := time.Now()

@@ -14,6 +14,9 @@ const longWord = 16
 // phone in a narrow font. A longer one has to be split somewhere.
 var unbroken = regexp.MustCompile(`[0-9A-Za-z]{32,}`)
 
+// flag matches the flag of a command, such as --consumer. A browser would break it after any hyphen.
+var flag = regexp.MustCompile(`(^|\s)(--?[a-z][a-z-]{0,30})\b`)
+
 const keyIDLength = 40
 
 // adaptToWidth prepares a rendered page for narrow columns, so that no template has to. It lets names wrap at their
@@ -77,7 +80,8 @@ func breakable(text string) string {
 			out.WriteByte(word[i])
 		}
 	}
-	return unbroken.ReplaceAllStringFunc(out.String(), func(word string) string {
+	text = flag.ReplaceAllString(out.String(), `$1<span class="flag">$2</span>`)
+	return unbroken.ReplaceAllStringFunc(text, func(word string) string {
 		if len(word) > keyIDLength {
 			return `<span class="overlong">` + word + "</span>"
 		}

@@ -3,19 +3,18 @@ package console
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"net/url"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/chancery-project/chancery/admin/client"
+	"github.com/chancery-project/chancery/admin/paging"
 	"github.com/chancery-project/chancery/admin/status"
 	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/health"
 	"github.com/chancery-project/chancery/internal/clock"
-	"github.com/chancery-project/chancery/internal/collect"
 )
 
 // nodeStates are the states of a node, the worst first. The page lists the nodes in this order.
@@ -39,10 +38,9 @@ type node struct {
 	Notes                []string  // the reasons for State
 	LastSeen             time.Time // of an enrolled machine
 
-	sidecars [][]uint64                            // the fingerprints of its sidecars, one list for each replica
-	pending  uint64                                // agents that have not acknowledged the latest roots and CRLs
-	doubtful map[*replica][]*adminv1.SurveyedAgent // connected agents that may have a problem
-	missing  map[*replica][]*adminv1.ExpectedAgent // agents that are expected but not connected
+	pending   uint64 // agents that have not acknowledged the latest roots and CRLs
+	connected []*adminv1.SurveyedAgent
+	missing   []status.MissingAgent
 }
 
 // nodes is the data of the page that lists nodes and machines.
@@ -67,29 +65,20 @@ func (t nodeTable) get(cluster, name string) *node {
 	return t[key]
 }
 
-// loadNodes fetches all nodes, and selects the page here instead of at the servers. That is affordable because a
-// replica sends only one row for each node. It is necessary because no single replica can tell which agents are
-// missing.
-func loadNodes(ctx context.Context, survey *Survey, query url.Values) (any, error) {
-	survey.judge()
+// loadNodes groups the survey's agents by node, and selects the page here instead of at the servers. No single replica
+// can tell which agents are missing.
+func loadNodes(ctx context.Context, visit *Visit, query url.Values) (any, error) {
+	in := visit.Installation()
 	table := nodeTable{}
-	reported := 0
-	for _, r := range survey.Replicas {
-		if r.answer.Agents == nil {
-			survey.AddGap(fmt.Sprintf("Replica %s did not report its nodes: %v", r.Name, r.answer.AgentsErr))
-			continue
-		}
-		table.add(r)
-		reported++
+	placed := table.addConnected(ctx, visit)
+	table.addMissing(in.Roster.Missing)
+	table.addMachines(ctx, visit)
+	v := &nodes{
+		Search: query.Get("q"), SeveralClusters: len(visit.State().Clusters) > 1, Complete: in.Agents.Complete && placed,
 	}
-	table.addMachines(ctx, survey)
-	// The findings of an assessment without any agent are about the replicas, so they must not be shown for a node.
-	common := survey.assess(func(*replica) ([]*adminv1.SurveyedAgent, []*adminv1.ExpectedAgent) { return nil, nil })
-	v := &nodes{Search: query.Get("q"), SeveralClusters: len(survey.State().Clusters) > 1,
-		Complete: common.Agents.Complete && reported == len(survey.Replicas) && len(survey.failures) == 0}
 	var rows []*node
 	for _, n := range table {
-		n.judge(survey, common.Findings, common.Unknown, v.Complete)
+		n.judge(in, v.Complete)
 		if n.State == "offline" {
 			v.Offline++
 		}
@@ -100,13 +89,13 @@ func loadNodes(ctx context.Context, survey *Survey, query url.Values) (any, erro
 		}
 		replicas := strings.Join(n.Replicas, " ")
 		releases := n.Releases.String()
-		if survey.Search.Matches(n.Name, n.Cluster, kind, n.State, n.AgentPod, n.AgentHost, replicas, releases) {
+		if visit.Search.Matches(n.Name, n.Cluster, kind, n.State, n.AgentPod, n.AgentHost, replicas, releases) {
 			rows = append(rows, n)
 		}
 	}
-	for _, cluster := range survey.unsyncedClusters() {
+	for _, cluster := range in.Roster.UnsyncedClusters {
 		v.Complete = false
-		survey.AddGap("The pod watch of cluster " + cluster + " is not synced, so its nodes without an " +
+		visit.AddGap("The pod watch of cluster " + cluster + " is not synced, so its nodes without an " +
 			"agent are missing.")
 	}
 	slices.SortFunc(rows, func(a, b *node) int {
@@ -117,50 +106,55 @@ func loadNodes(ctx context.Context, survey *Survey, query url.Values) (any, erro
 	return v, nil
 }
 
-// unsyncedClusters returns the clusters whose pod watch is not synced at any replica, so that none knows their nodes.
-func (s *Survey) unsyncedClusters() (clusters []string) {
-	first := true
-	for _, r := range s.Replicas {
-		if survey := r.answer.Agents; survey != nil {
-			if first {
-				clusters = slices.Clone(survey.UnsyncedClusters)
-				first = false
-			}
-			clusters = slices.DeleteFunc(clusters, func(c string) bool { return !slices.Contains(survey.UnsyncedClusters, c) })
+// addConnected enters the connected agents. The survey does not say on which node each runs, so this asks the replicas.
+// It reports whether all of them have answered.
+func (t nodeTable) addConnected(ctx context.Context, visit *Visit) bool {
+	unplaced := map[uint64][]*adminv1.SurveyedAgent{} // by the fingerprint of their key
+	for _, a := range visit.Installation().Roster.Connected {
+		key := paging.Fingerprint([]byte(a.GetKey()))
+		unplaced[key] = append(unplaced[key], a)
+	}
+	answers, silence, _ := client.CallAll(ctx, visit.answering(), pageTimeout,
+		func(ctx context.Context, r *client.Replica) (*adminv1.SurveyAgentsResponse, error) {
+			return status.FetchAgents(ctx, r.Conn, &adminv1.SurveyAgentsRequest{Summarize: true, ByNode: true})
+		})
+	for _, replica := range silence.Failed {
+		visit.AddGap("This page lacks the nodes of " + replica)
+	}
+	for _, a := range answers {
+		for _, x := range a.Value.GetSummary().GetNodes() {
+			t.get(x.GetCluster(), x.GetName()).add(a.GetReplica(), x, unplaced)
 		}
 	}
-	return clusters
+	return len(silence.Failed) == 0
 }
 
-// add enters the survey of a replica.
-func (t nodeTable) add(r *replica) {
-	survey := r.answer.Agents
-	doubtful := map[uint64][]*adminv1.SurveyedAgent{}
-	for _, a := range survey.GetAgents() {
-		key := fingerprint(a.GetKey())
-		doubtful[key] = append(doubtful[key], a)
+// add enters what one replica knows of the node, and takes its agents out of unplaced.
+func (n *node) add(replica string, x *adminv1.SurveyedNode, unplaced map[uint64][]*adminv1.SurveyedAgent) {
+	n.Machine = x.GetMachine()
+	n.Replicas = append(n.Replicas, replica)
+	n.pending += x.GetPending()
+	n.Releases.AddNode(x)
+	if len(x.GetAgents()) > 0 {
+		n.HasAgent = true
+		n.AgentPod = x.GetAgentPod()
+		n.AgentHost = x.GetAgentHost()
+		n.SVIDs = x.GetAgentSvids()
 	}
-	for _, x := range survey.GetSummary().GetNodes() {
-		n := t.get(x.GetCluster(), x.GetName())
-		n.Machine = x.GetMachine()
-		n.Replicas = append(n.Replicas, r.Name)
-		n.sidecars = append(n.sidecars, x.GetSidecars())
-		n.pending += x.GetPending()
-		n.Releases.AddNode(x)
-		if len(x.GetAgents()) > 0 {
-			n.HasAgent = true
-			n.AgentPod = x.GetAgentPod()
-			n.AgentHost = x.GetAgentHost()
-			n.SVIDs = x.GetAgentSvids()
+	for i, key := range slices.Concat(x.GetSidecars(), x.GetAgents()) {
+		if i < len(x.GetSidecars()) {
+			n.Sidecars += len(unplaced[key])
 		}
-		for _, key := range slices.Concat(x.GetAgents(), x.GetSidecars()) {
-			n.doubtful = appendAt(n.doubtful, r, doubtful[key]...)
-			delete(doubtful, key)
-		}
+		n.connected = append(n.connected, unplaced[key]...)
+		delete(unplaced, key)
 	}
-	for _, e := range survey.GetExpected() {
+}
+
+// addMissing enters the agents that are expected, but not connected.
+func (t nodeTable) addMissing(missing []status.MissingAgent) {
+	for _, e := range missing {
 		n := t.get(e.GetCluster(), e.GetNodeName())
-		n.missing = appendAt(n.missing, r, e)
+		n.missing = append(n.missing, e)
 		if e.GetNode() {
 			n.NeedsAgent = true
 			n.AgentPod = e.GetAgentPod()
@@ -170,12 +164,12 @@ func (t nodeTable) add(r *replica) {
 
 // addMachines enters the enrolled machines, including those without a connected agent. It asks every replica, because a
 // replica knows exactly only when a machine last contacted that replica itself.
-func (t nodeTable) addMachines(ctx context.Context, survey *Survey) {
-	answers, err := Gather(survey, func(c *client.Conn) (*adminv1.ListMachinesResponse, error) {
+func (t nodeTable) addMachines(ctx context.Context, visit *Visit) {
+	answers, err := Ask(ctx, visit, func(c *client.Conn) (*adminv1.ListMachinesResponse, error) {
 		return adminv1.NewMachinesClient(c).ListMachines(ctx, new(adminv1.ListMachinesRequest), LargeResponse)
 	})
 	if err != nil {
-		survey.AddGap("Offline machines could not be listed: " + err.Error())
+		visit.AddGap("Offline machines could not be listed: " + err.Error())
 	}
 	for _, a := range answers {
 		for _, m := range a.GetMachines() {
@@ -186,40 +180,25 @@ func (t nodeTable) addMachines(ctx context.Context, survey *Survey) {
 	}
 }
 
-// appendAt appends values to m[r], and returns the map. It makes no entry if there are no values, so that judge can
-// tell from the map's length whether a node has any.
-func appendAt[T any](m map[*replica][]T, r *replica, values ...T) map[*replica][]T {
-	if len(values) == 0 {
-		return m
-	}
-	return collect.Put(m, r, append(m[r], values...))
-}
-
-// judge sets the node's State and Notes. It applies the checks of `chancery status` to the node's agents alone, and
-// leaves out the common results, which are about the replicas. complete is nodes.Complete.
-func (n *node) judge(survey *Survey, commonFindings []health.Finding, commonUnknown []string, complete bool) {
-	n.Sidecars = countAgents(n.sidecars)
+// judge sets the node's State and Notes, from the part of the survey that concerns its agents. complete is
+// nodes.Complete.
+func (n *node) judge(in *status.Installation, complete bool) {
 	slices.Sort(n.Replicas)
 	state := len(nodeStates) - 1 // an index into nodeStates, which note can only make worse
 	note := func(level, text string) {
 		state = min(state, slices.Index(nodeStates, level))
 		n.Notes = append(n.Notes, text)
 	}
-	if len(n.doubtful)+len(n.missing) > 0 {
-		in := survey.assess(func(r *replica) ([]*adminv1.SurveyedAgent, []*adminv1.ExpectedAgent) {
-			return n.doubtful[r], n.missing[r]
-		})
-		for _, x := range in.Findings {
-			sameSubject := func(c health.Finding) bool { return c.ID == x.ID && c.Subject == x.Subject }
-			if !slices.ContainsFunc(commonFindings, sameSubject) {
-				note(string(x.Severity), x.Subject+" "+x.Problem)
-			}
-		}
-		for _, what := range in.Unknown {
-			if !slices.Contains(commonUnknown, what) {
-				note("unknown", what)
-			}
-		}
+	findings, unknown := in.JudgeAgents(n.connected, n.missing)
+	for _, x := range findings {
+		note(string(x.Severity), x.Sentence())
+	}
+	for _, what := range unknown {
+		note("unknown", what)
+	}
+	refused := func(e status.MissingAgent) bool { return in.Roster.Refuses(e.GetKey()) }
+	if slices.ContainsFunc(n.missing, refused) || (n.Machine && !n.HasAgent && in.Roster.Refuses("machine "+n.Name)) {
+		note(string(health.Critical), "an agent is refused as too old")
 	}
 	if n.pending > 0 {
 		note("updating", plural(n.pending, "agent has", "agents have")+" not acknowledged the latest roots and CRLs")

@@ -10,18 +10,24 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/chancery-project/chancery/admin/paging"
 	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/diagnose/console/consoletest"
 )
 
+var agentKeys = []string{"vm", "at-a", "at-b", "one", "two", "moving", "on"}
+
+// surveyOf returns a survey that serves as both the full one and the summary. Only the keys in agentKeys may occur.
 func surveyOf(nodes ...*adminv1.SurveyedNode) *adminv1.SurveyAgentsResponse {
-	sum := &adminv1.AgentSummary{Nodes: nodes, Hosts: []uint64{fingerprint("10.0.0.1")}}
+	survey := &adminv1.SurveyAgentsResponse{Summary: &adminv1.AgentSummary{Nodes: nodes}}
 	for _, n := range nodes {
-		sum.Keys = slices.Concat(sum.Keys, n.Agents, n.Sidecars)
+		for _, key := range agentKeys {
+			if slices.Contains(slices.Concat(n.Agents, n.Sidecars), fingerprints(key)[0]) {
+				survey.Agents = append(survey.Agents, &adminv1.SurveyedAgent{Key: key, Host: "10.0.0.1", Release: "9.1.0"})
+			}
+		}
 	}
-	slices.Sort(sum.Keys)
-	survey := &adminv1.SurveyAgentsResponse{Summary: sum}
 	for _, name := range []string{"at-a", "at-b", "down"} {
 		survey.Expected = append(survey.Expected, &adminv1.ExpectedAgent{Key: name, Name: "node " + name, Node: true,
 			NodeName: name, AgentPod: "system/agent-" + name, AbsentFor: durationpb.New(time.Hour)})
@@ -31,7 +37,7 @@ func surveyOf(nodes ...*adminv1.SurveyedNode) *adminv1.SurveyAgentsResponse {
 
 func fingerprints(keys ...string) (all []uint64) {
 	for _, key := range keys {
-		all = append(all, fingerprint(key))
+		all = append(all, paging.Fingerprint([]byte(key)))
 	}
 	return all
 }
@@ -42,7 +48,7 @@ func TestNodesAreJoinedAcrossReplicas(t *testing.T) {
 		&adminv1.SurveyedNode{Name: "shared", Sidecars: fingerprints("one", "moving"),
 			Releases: map[string]uint32{"9.1.0": 1, "devel": 1}},
 		&adminv1.SurveyedNode{Name: "<b>vm", Machine: true, Agents: fingerprints("vm")})}
-	a.survey.Agents = []*adminv1.SurveyedAgent{{Key: "vm", Name: "machine <b>vm", Failure: "<b>denied"}}
+	a.survey.Agents[3] = &adminv1.SurveyedAgent{Key: "vm", Name: "machine <b>vm", Failure: "<b>denied"}
 	a.survey.Rejecting = []*adminv1.RejectingClient{{Host: "10.0.0.1", Count: 9, SinceLast: durationpb.New(time.Minute)}}
 	b := &fakeReplica{Name: "b", Live: "a b", survey: surveyOf(
 		&adminv1.SurveyedNode{Name: "at-b", Agents: fingerprints("at-b"), Pending: 1},
@@ -71,7 +77,7 @@ func TestNodesAreJoinedAcrossReplicas(t *testing.T) {
 	const partial = "<b>vm warning, at-b unknown, down unknown, shared unknown, at-a healthy"
 	check(browse(t, a.serve(t), "gone")("nodes", "missing: b."), partial)
 	failing := &fakeReplica{Name: "b", Live: "a b"}
-	check(browse(t, a.serve(t), failing.serve(t))("nodes", "Replica b did not report its nodes"), partial)
+	check(browse(t, a.serve(t), failing.serve(t))("nodes", "lacks the nodes of replica b"), partial)
 	if body := browse(t, failing.serve(t))("nodes", "No node was reported"); strings.Contains(body, "healthy") {
 		t.Error(body)
 	}

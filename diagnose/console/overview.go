@@ -11,7 +11,6 @@ import (
 	"github.com/chancery-project/chancery/admin/client"
 	"github.com/chancery-project/chancery/admin/status"
 	"github.com/chancery-project/chancery/api/adminv1"
-	"github.com/chancery-project/chancery/health"
 	"github.com/chancery-project/chancery/internal/collect"
 )
 
@@ -31,7 +30,6 @@ type overview struct {
 	Timeline *timeline
 	// The counts are sums over the replicas that answered.
 	Issued uint64
-	Agents int
 	InUse  *adminv1.IdentityCounts // nil if the identities could not be listed
 
 	Reasons []reasonCount            // the most frequent of the last hour
@@ -45,49 +43,41 @@ type reasonCount struct {
 }
 
 // loadOverview records each failure as a gap, because the problems must be shown even if the rest is unavailable.
-func loadOverview(ctx context.Context, survey *Survey, _ url.Values) (any, error) {
+func loadOverview(ctx context.Context, visit *Visit, _ url.Values) (any, error) {
 	o := new(overview)
-	leader := survey.Replicas[0]
+	leader := visit.Replicas[0]
 	var rootMaxAge *int64 // nil if it is not known, which the timeline then shows
-	server, err := client.DescribeServer(ctx, adminv1.NewOperatorClient(leader.conn))
+	server, err := client.DescribeServer(ctx, adminv1.NewOperatorClient(visit.leader()))
 	if err == nil {
 		rootMaxAge = server.RootMaxAgeSeconds
 	}
-	o.Timeline = newTimeline(leader.State, leader.jwt.GetKeys(), rootMaxAge)
-	o.Issued = collect.Sum(survey.Replicas, func(r *replica) uint64 { return r.State.Requests.Issued.Hour })
-	if survey.State().Rotation != nil {
-		if r, err := fetchRotation(ctx, survey); err != nil {
-			survey.AddGap("The rotation could not be read: " + err.Error())
+	o.Timeline = newTimeline(leader.State, leader.JWTKeys.GetKeys(), rootMaxAge)
+	o.Issued = collect.Sum(visit.Replicas, func(r *status.Answer) uint64 { return r.State.Requests.Issued.Hour })
+	if visit.State().Rotation != nil {
+		if r, err := fetchRotation(ctx, visit); err != nil {
+			visit.AddGap("The rotation could not be read: " + err.Error())
 		} else if r.Current != nil {
 			o.Rotation = r.Current
 			o.Rotation.limitLaggards(overviewLaggards)
 		}
 	}
-	o.Reasons = survey.commonReasons()
-	o.Period = survey.Period()
-	if err := o.countIdentities(ctx, survey, fetchRefusedPods(ctx, survey)); err != nil {
-		survey.AddGap("The identities could not be listed: " + err.Error())
+	o.Reasons = visit.commonReasons()
+	o.Period = visit.Installation().Period
+	if err := o.countIdentities(ctx, visit, fetchRefusedPods(ctx, visit)); err != nil {
+		visit.AddGap("The identities could not be listed: " + err.Error())
 	}
-	survey.judge()
-	o.Agents = survey.connectedAgents()
 	return o, nil
 }
 
 // Refused counts the requests that the replicas have refused in the last hour.
-func (s *Survey) Refused() uint64 {
-	return collect.Sum(s.Replicas, func(r *replica) uint64 { return r.State.Requests.Refused.Hour })
-}
-
-// Period names the time that the hourly counts cover.
-func (s *Survey) Period() string {
-	states := collect.Map(s.Replicas, func(r *replica) *health.State { return r.State })
-	return status.Period(states...)
+func (v *Visit) Refused() uint64 {
+	return collect.Sum(v.Replicas, func(r *status.Answer) uint64 { return r.State.Requests.Refused.Hour })
 }
 
 // commonReasons returns the most frequent reasons for refusals in the last hour.
-func (s *Survey) commonReasons() (all []reasonCount) {
+func (v *Visit) commonReasons() (all []reasonCount) {
 	counts := map[string]uint64{}
-	for _, r := range s.Replicas {
+	for _, r := range v.Replicas {
 		for reason, n := range r.State.Requests.Reasons {
 			counts[reason] += n.Hour
 		}
@@ -102,17 +92,17 @@ func (s *Survey) commonReasons() (all []reasonCount) {
 }
 
 // fetchRefusedPods returns the latest refusal of each of the overviewPods pods that were refused most recently.
-func fetchRefusedPods(ctx context.Context, survey *Survey) (pods []*adminv1.RecentRefusal) {
-	if survey.Refused() == 0 {
+func fetchRefusedPods(ctx context.Context, visit *Visit) (pods []*adminv1.RecentRefusal) {
+	if visit.Refused() == 0 {
 		return nil
 	}
-	recent, _, err := fetchRefusals(ctx, survey, &adminv1.ListRefusalsRequest{Limit: PageSize})
+	recent, _, err := fetchRefusals(ctx, visit, &adminv1.ListRefusalsRequest{Limit: PageSize})
 	if err != nil {
-		survey.AddGap("The refusals could not be listed: " + err.Error())
+		visit.AddGap("The refusals could not be listed: " + err.Error())
 	}
 	for _, r := range recent {
 		listed := slices.ContainsFunc(pods, func(p *adminv1.RecentRefusal) bool { return p.Pod == r.Pod })
-		if r.Pod != "" && !listed && len(pods) < overviewPods && survey.Now().Sub(timeOf(r.Last)) <= stillRetrying {
+		if r.Pod != "" && !listed && len(pods) < overviewPods && visit.Now().Sub(timeOf(r.Last)) <= stillRetrying {
 			pods = append(pods, r.RecentRefusal)
 		}
 	}
@@ -122,16 +112,16 @@ func fetchRefusedPods(ctx context.Context, survey *Survey) (pods []*adminv1.Rece
 // countIdentities sets o.InUse, and sets o.Pods to the refused pods that have no usable certificate. Every query
 // returns the counts for InUse, so it makes an extra query only if no pod was refused. It names no pod unless all
 // replicas have answered, because any replica may have issued the pod's certificate.
-func (o *overview) countIdentities(ctx context.Context, survey *Survey, refused []*adminv1.RecentRefusal) (err error) {
+func (o *overview) countIdentities(ctx context.Context, visit *Visit, refused []*adminv1.RecentRefusal) (err error) {
 	if len(refused) == 0 {
-		_, o.InUse, err = fetchIdentities(ctx, survey, new(adminv1.IdentityQuery))
+		_, o.InUse, err = fetchIdentities(ctx, visit, new(adminv1.IdentityQuery))
 	}
 	type answer struct {
 		rows   []*adminv1.IdentityInUse
 		counts *adminv1.IdentityCounts
 	}
 	answers, errs := client.Each(refused, func(r *adminv1.RecentRefusal) (a answer, err error) {
-		a.rows, a.counts, err = fetchIdentities(ctx, survey, &adminv1.IdentityQuery{Search: r.Pod, Limit: PageSize})
+		a.rows, a.counts, err = fetchIdentities(ctx, visit, &adminv1.IdentityQuery{Search: r.Pod, Limit: PageSize})
 		return a, err
 	})
 	if err = cmp.Or(err, cmp.Or(errs...)); err != nil {
@@ -140,7 +130,7 @@ func (o *overview) countIdentities(ctx context.Context, survey *Survey, refused 
 	for i, a := range answers {
 		o.InUse = a.counts
 		usable := func(x *adminv1.IdentityInUse) bool { return x.Pod == refused[i].Pod && !x.Revoked }
-		complete := len(survey.Gaps)+len(survey.Unasked) == 0 && a.counts.Matching == uint64(len(a.rows))
+		complete := len(visit.Gaps)+len(visit.Unasked) == 0 && a.counts.Matching == uint64(len(a.rows))
 		if complete && !slices.ContainsFunc(a.rows, usable) {
 			o.Pods = append(o.Pods, refused[i])
 		}

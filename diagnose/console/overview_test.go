@@ -95,10 +95,10 @@ func TestAdaptingToWidthChangesOnlyWhereLinesBreak(t *testing.T) {
 
 func TestOnlyAgentsThatNoReplicaHasAreAbsent(t *testing.T) {
 	a := &fakeReplica{Name: "a", Live: "a b", survey: &adminv1.SurveyAgentsResponse{Unreached: true,
-		Absent: []*adminv1.SurveyedAgent{{Key: "pod 0a", Name: "pod x/moved"}, {Key: "pod 0b", Name: "pod x/gone"}}}}
+		Absent: []*adminv1.SurveyedAgent{{Key: "pod 000000000000000a", Name: "pod x/moved"},
+			{Key: "pod 0b", Name: "pod x/gone"}}}}
 	b := &fakeReplica{Name: "b", Live: "a b", survey: &adminv1.SurveyAgentsResponse{
-		Agents:  []*adminv1.SurveyedAgent{{Key: "pod 0a1b"}},
-		Summary: &adminv1.AgentSummary{Keys: []uint64{fingerprint("pod 0a1b")}}}}
+		Agents: []*adminv1.SurveyedAgent{{Key: "pod 000000000000000a1b", Release: "9.1.0"}}}}
 	body := browse(t, a.serve(t), b.serve(t))("", "no replica is connected to: pod x/gone", "Release 9.1.0")
 	if strings.Contains(body, "x/moved") || strings.Contains(body, "none has connected") {
 		t.Error(body)

@@ -18,21 +18,22 @@ func caPages(checks []why.Extension) []Page {
 		{Path: "authority", Title: "Authority", Template: "authority", Load: loadAuthority},
 		{Path: "rotation", Title: "Rotation", Refresh: 2, Template: "rotation", Load: loadRotation},
 		{Path: "clusters", Title: "Clusters", Template: "clusters", Load: loadClusters},
-		{Path: "nodes", Title: "Nodes", Template: "nodes", byNode: true, Load: loadNodes},
-		{Path: "identities", Title: "Identities", Tab: "In use", Template: "identities", Load: loadIdentities},
+		{Path: "nodes", Title: "Nodes", Template: "nodes", Load: loadNodes},
+		{Path: "identities", Title: "Identities", Tab: "In use", Template: "identities", Load: loadIdentities,
+			looksUp: true},
 		{Path: "registrations", Title: "Registrations", Section: "identities", Tab: "Registrations",
 			Template: "registrations", Load: loadRegistrations},
 		{Path: "revocations", Title: "Revocations", Section: "identities", Tab: "Revocations",
-			Template: "revocations", Load: loadRevocations},
+			Template: "revocations", Load: loadRevocations, looksUp: true},
 		{Path: "refusals", Title: "Refusals", Template: "refusals", Load: loadRefusals},
 		{Path: "pod", Title: "Diagnosis", Section: "identities", Template: "pod-page", Load: podPage{checks}.load},
 		// The pages without live updates fetch this one, to notice an outage.
 		{Path: "pulse", Title: "Health", Section: "pulse", Template: "pulse",
-			Load: func(context.Context, *Survey, url.Values) (any, error) { return nil, nil }},
+			Load: func(context.Context, *Visit, url.Values) (any, error) { return nil, nil }},
 	}
 }
 
-// servePage checks the session, asks the replicas for their status, and then loads and renders the requested page.
+// servePage checks the session, surveys the replicas, and then loads and renders the requested page.
 func (c *Console) servePage(w http.ResponseWriter, r *http.Request) {
 	path, ok := c.session.page(r)
 	if !ok {
@@ -45,27 +46,31 @@ func (c *Console) servePage(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	query := validQuery(r.URL)
+	c.injection.refresh(r.Context())
+	report := c.servers.survey(r.Context())
+	if report.Installation != nil {
+		c.injection.addTo(report)
+	}
+	visit := newVisit(c.servers.address, report)
+	v := &layout{Page: c.pages[i], Pages: c.pages, Self: Link(path, query), Visit: visit}
 	timeout := pageTimeout
-	if subjectOf(query.Get("q")) != (subject{}) {
+	if v.SearchesLogs = v.Page.looksUp && mayLookUp(query.Get("q")); v.SearchesLogs {
 		timeout = lookupTimeout
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), timeout)
 	defer cancel()
-	survey := c.servers.survey(ctx, c.pages[i].byNode)
-	v := &layout{Page: c.pages[i], Pages: c.pages, Self: Link(path, query), Survey: survey}
 	failure := http.StatusBadGateway
 	if search, err := paging.NewSearch(query.Get("q")); err != nil {
 		failure = http.StatusBadRequest
 		v.Error = err.Error()
-	} else if survey.State() != nil {
-		survey.Search = search
-		v.Data, err = v.Page.Load(ctx, survey, query)
+	} else if visit.State() != nil {
+		visit.Search = search
+		v.Data, err = v.Page.Load(ctx, visit, query)
 		if err != nil {
 			v.Error = err.Error()
 		}
 	}
-	survey.judge()
-	if survey.State() == nil || v.Error != "" {
+	if visit.State() == nil || v.Error != "" {
 		render(w, c.templates, failure, "failure", v)
 		return
 	}

@@ -13,13 +13,13 @@ type registrations struct {
 	Search string
 }
 
-func loadRegistrations(ctx context.Context, survey *Survey, query url.Values) (any, error) {
-	resp, err := adminv1.NewRegistrationsClient(survey.Replicas[0].conn).ListRegistrations(ctx,
+func loadRegistrations(ctx context.Context, visit *Visit, query url.Values) (any, error) {
+	resp, err := adminv1.NewRegistrationsClient(visit.leader()).ListRegistrations(ctx,
 		&adminv1.ListRegistrationsRequest{
 			Search: query.Get("q"), Skip: uint32((pageOf(query) - 1) * PageSize), Limit: PageSize,
 		}, LargeResponse)
 	if err != nil {
-		return nil, survey.explain(err)
+		return nil, visit.explain(err)
 	}
 	// paginateFirst needs all rows up to the page. Nil rows stand for those that the server skipped, and are not shown.
 	rows := append(make([]*adminv1.RegistrationInfo, resp.GetSkipped()), resp.GetRegistrations()...)

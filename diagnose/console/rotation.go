@@ -7,10 +7,13 @@ import (
 	"slices"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/chancery-project/chancery/admin/client"
 	"github.com/chancery-project/chancery/admin/status"
 	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/ca/document/wait"
 	"github.com/chancery-project/chancery/health"
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/rotate/forecast"
@@ -51,35 +54,35 @@ var phasePurposes = map[string]string{
 	"retire":     "Remove the old root",
 }
 
-func loadRotation(ctx context.Context, survey *Survey, _ url.Values) (any, error) {
-	all, err := fetchRotation(ctx, survey)
+func loadRotation(ctx context.Context, visit *Visit, _ url.Values) (any, error) {
+	all, err := fetchRotation(ctx, visit)
 	if err == nil {
-		all.Consumers = fetchAssurance(ctx, survey)
+		all.Consumers = fetchAssurance(ctx, visit)
 	}
 	return all, err
 }
 
-func fetchRotation(ctx context.Context, survey *Survey) (*rotations, error) {
-	resp, err := survey.admin().GetRotation(ctx, new(chanceryv1.GetRotationRequest))
+func fetchRotation(ctx context.Context, visit *Visit) (*rotations, error) {
+	resp, err := visit.admin().GetRotation(ctx, new(chanceryv1.GetRotationRequest))
 	if err != nil {
-		return nil, survey.explain(err)
+		return nil, visit.explain(err)
 	}
 	all := &rotations{Former: resp.GetFormer(), Undo: resp.GetUndo()}
 	if r := resp.GetRotation(); r != nil {
 		all.Current = &rotation{Rotation: r, Time: resp.GetTime().AsTime(), GateWaits: map[string][]forecast.Wait{}}
-		all.Current.fetchWaits(ctx, survey)
+		all.Current.fetchWaits(ctx, visit)
 	}
 	all.Past = collect.Map(resp.GetPast(), func(r *chanceryv1.Rotation) *rotation { return &rotation{Rotation: r} })
 	return all, nil
 }
 
 // fetchWaits lists what holds the rotation up. Among the consumers, pods come first.
-func (r *rotation) fetchWaits(ctx context.Context, survey *Survey) {
-	answers, err := Gather(survey, func(c *client.Conn) (*adminv1.ListLaggingResponse, error) {
+func (r *rotation) fetchWaits(ctx context.Context, visit *Visit) {
+	answers, err := Ask(ctx, visit, func(c *client.Conn) (*adminv1.ListLaggingResponse, error) {
 		return adminv1.NewInspectionClient(c).ListLagging(ctx, &adminv1.ListLaggingRequest{Foresee: true})
 	})
 	if err != nil {
-		survey.AddGap("The consumers that the rotation waits for could not be listed: " + err.Error())
+		visit.AddGap("The consumers that the rotation waits for could not be listed: " + err.Error())
 	}
 	listed := forecast.Join(answers)
 	o := forecast.OfRotation(r.Rotation, listed, r.Time)
@@ -125,6 +128,26 @@ func (r *rotation) Group() string {
 		return "chancery trust migrate"
 	}
 	return "chancery rotate"
+}
+
+// Skips returns the overrides that skip a consumer, each with that consumer in place of its gate.
+func (r *rotation) Skips() (all []*chanceryv1.RotationOverride) {
+	for _, o := range r.Overrides {
+		if skip, is := wait.SkipOf(o.GetGate()); is {
+			o = proto.CloneOf(o)
+			o.Gate = skip.String()
+			all = append(all, o)
+		}
+	}
+	return all
+}
+
+// OverriddenGates returns the other overrides.
+func (r *rotation) OverriddenGates() []*chanceryv1.RotationOverride {
+	return collect.Filter(r.Overrides, func(o *chanceryv1.RotationOverride) bool {
+		_, isSkip := wait.SkipOf(o.GetGate())
+		return !isSkip
+	})
 }
 
 // Phases returns the steps, with the position of the rotation.

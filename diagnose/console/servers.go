@@ -6,75 +6,64 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/admin/client"
+	"github.com/chancery-project/chancery/admin/status"
+	"github.com/chancery-project/chancery/health"
 )
 
 // redialInterval is how soon the console looks again for replicas that it could not ask.
 const redialInterval = 10 * time.Second
 
+// surveyor gives up sooner than `chancery status` does, so that a page loads although one replica hangs.
+var surveyor = status.Surveyor{Timeout: pageTimeout / 2}
+
 // servers keeps the connections to the replicas between pages, because a remote connection is slow to open.
 type servers struct {
 	address string
 
-	mu     sync.Mutex
-	conns  []*client.Conn
-	err    error // names the replicas that are not in conns
-	dialed time.Time
+	mu       sync.Mutex
+	replicas *client.Replicas // nil if none is connected
+	dialed   time.Time
 }
 
-// survey asks every replica for its status, and starts to ask for its agents in the background. With byNode, the agents
-// are grouped by node. If the old connections fail, it dials again once. Call judge before using the agents or the
-// problems.
-func (s *servers) survey(ctx context.Context, byNode bool) *Survey {
-	survey, justDialed := s.ask(ctx, byNode)
-	if justDialed {
-		return survey
+// survey returns the report of `chancery status`. If the old connections fail or lack a replica, it dials again once.
+func (s *servers) survey(ctx context.Context) *status.Report {
+	report, current, err := s.ask(ctx)
+	// Without any answer, the connections may have outlived their server.
+	if !current && ((err != nil && s.reset(0)) || (err == nil && s.reset(redialInterval))) {
+		report, _, err = s.ask(ctx)
 	}
-	noneAnswered := len(survey.Replicas) == 0 // the connections may have outlived their server
-	incomplete := len(survey.failures)+len(survey.Unasked) > 0
-	if (noneAnswered && s.reset(0)) || (incomplete && s.reset(redialInterval)) {
-		survey, _ = s.ask(ctx, byNode)
+	if err == nil {
+		return report
 	}
-	return survey
+	f, isFinding := status.FindingOf(err, s.address)
+	if !isFinding {
+		f = health.Found("server.down", health.Critical, "server", "cannot be queried: %v", err).
+			WithRemedy("Check that the server is running, and that this machine and user may reach its admin address.")
+	}
+	return status.NewReport([]health.Finding{f})
 }
 
-// ask is one attempt of survey. fresh reports whether the connections were dialed for this attempt.
-func (s *servers) ask(ctx context.Context, byNode bool) (survey *Survey, fresh bool) {
-	survey = &Survey{Address: s.address}
-	dialing, cancel := context.WithTimeout(ctx, statusTimeout)
-	defer cancel()
-	conns, fresh, err := s.get(dialing)
+// ask is one attempt of survey. current is set if new connections would give no better report.
+func (s *servers) ask(ctx context.Context) (_ *status.Report, current bool, _ error) {
+	all, fresh, err := s.get(ctx)
 	if err != nil {
-		survey.failures = append(survey.failures, err)
+		return nil, true, err
 	}
-	replicas, errs := client.Each(conns, func(c *client.Conn) (*replica, error) {
-		return fetchReplica(ctx, c, byNode)
-	})
-	for i, r := range replicas {
-		if errs[i] != nil {
-			survey.failures = append(survey.failures, client.Explain(s.address, errs[i]))
-			continue
-		}
-		survey.add(r)
-	}
-	if state := survey.State(); state != nil {
-		for _, r := range state.Store.Replicas {
-			if r.DeclaredDead == nil && survey.Replica(r.Name) == nil {
-				survey.Unasked = append(survey.Unasked, r.Name)
-			}
-		}
-	}
-	return survey, fresh
+	report, err := surveyor.Ask(ctx, all)
+	whole := err == nil && all.Failure == nil && len(report.Answers) == len(all.Reached) &&
+		len(all.Missing())+len(unanswered(report)) == 0
+	return report, fresh || whole, err
 }
 
 // get returns the connections, and whether this call opened them.
-func (s *servers) get(ctx context.Context) (conns []*client.Conn, fresh bool, err error) {
+func (s *servers) get(ctx context.Context) (_ *client.Replicas, fresh bool, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if fresh = len(s.conns) == 0; fresh {
-		s.conns, s.err = client.DialAll(ctx, s.address)
+	if fresh = s.replicas == nil; fresh {
+		s.replicas, err = surveyor.Dial(ctx, s.address)
 		s.dialed = time.Now()
 	}
-	return s.conns, fresh, s.err
+	return s.replicas, fresh, err
 }
 
 // reset makes the next get dial again, if the connections have at least this age. It reports whether they have.
@@ -84,21 +73,18 @@ func (s *servers) reset(age time.Duration) bool {
 	if time.Since(s.dialed) < age {
 		return false
 	}
-	old := s.conns
-	s.conns = nil
-	time.AfterFunc(pageTimeout, func() { closeAll(old) }) // other pages may still use them
+	if old := s.replicas; old != nil {
+		time.AfterFunc(lookupTimeout, old.Close) // other pages may still use them
+	}
+	s.replicas = nil
 	return true
 }
 
 func (s *servers) close() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	closeAll(s.conns)
-	s.conns = nil
-}
-
-func closeAll(conns []*client.Conn) {
-	for _, c := range conns {
-		c.Close()
+	if s.replicas != nil {
+		s.replicas.Close()
 	}
+	s.replicas = nil
 }

@@ -84,7 +84,7 @@ func TestPagesNeedTheCookieAndThePath(t *testing.T) {
 			}
 		}
 		w := request(c, base+p.Path, forged, signedIn)
-		if w.Code != http.StatusBadGateway || !strings.Contains(w.Body.String(), "no server is listening") {
+		if w.Code != http.StatusBadGateway || !strings.Contains(w.Body.String(), "is not listening on") {
 			t.Errorf("page %q without a server: status %d: %s", p.Path, w.Code, w.Body)
 		}
 	}

@@ -44,7 +44,8 @@ func (e *agentExam) judgeHealth(h agent.Health) {
 	} else if h.NotReady != nil {
 		e.found("agent.no-identity", health.Critical, subject, "is not ready: %v", h.NotReady)
 	}
-	if !h.Connected {
+	e.judgeOutdated(h.Outdated)
+	if !h.Connected && h.Outdated[agent.OutdatedAgent] == 0 {
 		e.found("agent.disconnected", health.Warning, subject, "is connected to no replica")
 	}
 	for _, leaf := range h.SVIDs {
@@ -69,5 +70,18 @@ func (e *agentExam) judgeDelivery(failures map[string]float64) {
 		e.found("agent.undelivered", health.Critical, "the agent", "has workloads that did not get a valid SVID")
 	} else if failures[syncwire.Undelivered] > 0 {
 		e.found("agent.undelivered", health.Warning, "the agent", "has workloads that did not get their renewed SVID")
+	}
+}
+
+// judgeOutdated judges an agent's counts of the parts that are refused as too old.
+func (e *agentExam) judgeOutdated(counts map[string]float64) {
+	if counts[agent.OutdatedAgent] > 0 {
+		e.findings = append(e.findings, health.Found("agent.unsupported", health.Critical, "the agent",
+			"is refused by the servers as too old, and gets no new roots, CRLs or policies").
+			WithRemedy("Upgrade this agent to the release of the servers (docs/install/upgrades.md)."))
+	}
+	if counts[agent.OutdatedProxy] > 0 {
+		e.found("proxy.outdated", health.Critical, "the agent",
+			"refuses to configure proxies that are too old; its log and `chancery status` name them")
 	}
 }

@@ -40,6 +40,10 @@ func TestInsideAgent(t *testing.T) {
 		expect("a sidecar's pod has a mistyped annotation",
 			agent.Health{Connected: true, NotReady: errors.New("no identity yet"), Misannotated: true},
 			"warning pod.annotation")
+		expect("the agent refuses a proxy",
+			agent.Health{Connected: true, Outdated: map[string]float64{agent.OutdatedProxy: 1}}, "critical proxy.outdated")
+		expect("the servers refuse the agent", agent.Health{Outdated: map[string]float64{agent.OutdatedAgent: 1}},
+			"critical agent.unsupported", "critical roots.unusable")
 		p.must(os.Remove(p.path("token")))
 		expect("everything fails", agent.Health{
 			NotReady: errors.New("no identity yet"),

@@ -21,9 +21,10 @@ const maxMetrics = 16 << 20
 // agentSample matches a line such as `chancery_capacity_used{name="streams"} 12`. Its groups are the last word of the
 // metric, the value of the label, and the number.
 var agentSample = regexp.MustCompile(
-	`^chancery_(?:capacity|agent_delivery)_(used|limit|failing)\{(?:name|kind)="(\w+)"\} (\S+)$`)
+	`^chancery_(?:capacity|agent_delivery|agent)_(used|limit|failing|outdated)\{(?:name|kind)="(\w+)"\} (\S+)$`)
 
-// checkCapacity reads the usage of a running agent's limits, and its failures to deliver, from its metrics.
+// checkCapacity reads a running agent's metrics: the usage of its limits, its failures to deliver, and the parts that
+// are too old.
 func (e *agentExam) checkCapacity(ctx context.Context) {
 	// Without a fixed address, the metrics cannot be found. Only the servers can then report on the agent's limits.
 	if e.agent.Metrics == "" || strings.HasSuffix(e.agent.Metrics, ":0") {
@@ -39,6 +40,7 @@ func (e *agentExam) checkCapacity(ctx context.Context) {
 			health.Capacity{Name: name, Used: int64(values["used"][name]), Limit: int64(values["limit"][name])})
 	}
 	e.judgeDelivery(values["failing"])
+	e.judgeOutdated(values["outdated"])
 	e.findings = append(e.findings, health.JudgeCapacity(limits)...)
 }
 
@@ -52,7 +54,7 @@ func scrapeAgent(ctx context.Context, address string) (map[string]map[string]flo
 	if resp.StatusCode != http.StatusOK {
 		return nil, fmt.Errorf("%s: %s", resp.Request.URL, resp.Status)
 	}
-	values := map[string]map[string]float64{"failing": {}, "used": {}, "limit": {}}
+	values := map[string]map[string]float64{"failing": {}, "used": {}, "limit": {}, "outdated": {}}
 	lines := bufio.NewScanner(io.LimitReader(resp.Body, maxMetrics))
 	for lines.Scan() {
 		if m := agentSample.FindStringSubmatch(lines.Text()); m != nil {

@@ -2,6 +2,7 @@ package doctor
 
 import (
 	"fmt"
+	"net/http"
 	"net/http/httptest"
 	"slices"
 	"strings"
@@ -31,6 +32,21 @@ func TestAgentLimitsAndFailuresAreReadFromItsMetrics(t *testing.T) {
 	got := e.findings
 	if len(got) != 3 || got[0].ID != "agent.disk" || got[1].ID != "agent.undelivered" || !slices.Equal(got[2:], limits) {
 		t.Errorf("got %v", got)
+	}
+}
+
+func TestOutdatedPartsAreReadFromTheAgentsMetrics(t *testing.T) {
+	for count, want := range [][]string{nil, {"critical agent.unsupported", "critical proxy.outdated"}} {
+		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			fmt.Fprintf(w, "chancery_agent_outdated{kind=\"agent\"} %d\nchancery_agent_outdated{kind=\"proxy\"} %[1]d\n", count)
+		}))
+		e := &agentExam{agent: new(agent.Settings)}
+		e.agent.Metrics = server.Listener.Addr().String()
+		e.checkCapacity(t.Context())
+		server.Close()
+		if got := ids(e.findings); !slices.Equal(got, want) {
+			t.Errorf("got %q, want %q", got, want)
+		}
 	}
 }
 

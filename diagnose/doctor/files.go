@@ -7,7 +7,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
 	"time"
 
 	"github.com/chancery-project/chancery/ca/issuelog"
@@ -139,9 +138,8 @@ func (e *exam) checkOptionalFiles() {
 		e.unchecked("files of machines.methods", err)
 	}
 	for _, f := range invalid {
-		reported := func(x health.Finding) bool { return x.ID == "file.invalid" && x.Subject == f.Subject }
 		switch {
-		case slices.ContainsFunc(e.findings, reported):
+		case e.has("file.invalid", f.Subject):
 		case errors.Is(f.Err, fs.ErrPermission) && e.isOtherUser():
 			e.unchecked(f.Subject, f.Err)
 		default:
@@ -153,6 +151,8 @@ func (e *exam) checkOptionalFiles() {
 // checkFile checks one file. user is its expected owner, or negative if that is unknown.
 func (e *exam) checkFile(f file, user int64) {
 	subject := f.what + " " + f.path
+	// A running server reports some of these files itself, and knows what their loss means while it runs.
+	f.required = f.required && !e.has("file.unreadable", subject)
 	info, err := os.Stat(f.path)
 	if errors.Is(err, fs.ErrNotExist) {
 		if f.required {

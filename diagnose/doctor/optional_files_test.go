@@ -2,9 +2,13 @@ package doctor
 
 import (
 	"os"
+	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 	"time"
+
+	"github.com/chancery-project/chancery/health"
 )
 
 func TestOptionalFilesOfAStoppedServer(t *testing.T) {
@@ -30,5 +34,16 @@ func TestOptionalFilesOfAStoppedServer(t *testing.T) {
 		p.must(err)
 		p.write("extra.pem", string(roots), 0o644)
 		expect("valid")
+	}
+}
+
+func TestAFileThatTheServerMissesIsListedOnce(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "jwks.json")
+	reported := health.Found("file.unreadable", health.Warning, "keys of cluster k "+path, "cannot be loaded")
+	e := &exam{findings: []health.Finding{reported}}
+	e.checkFile(file{what: "keys of cluster k", path: path, required: true}, -1)
+	e.checkFile(file{what: "keys of cluster other", path: path, required: true}, -1)
+	if got := ids(e.findings); len(got) != 2 || e.findings[0] != reported || !strings.Contains(e.findings[1].Subject, "other") {
+		t.Errorf("got %+v", e.findings)
 	}
 }

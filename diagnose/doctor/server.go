@@ -73,7 +73,7 @@ func (e *exam) run(ctx context.Context) *status.Report {
 		r.CA = e.state
 	}
 	r.Checked = e.checked
-	r.Advice = advice(e.state, e.findings)
+	r.Advice = append(advice(e.state, e.findings), r.Advice...)
 	if r.Installation != nil {
 		r.Checked = append(r.Checked, checkedInstallation)
 		e.servers.addProductionAdvice(ctx, r)
@@ -114,6 +114,11 @@ func (e *exam) check(ctx context.Context) {
 // found adds a finding. problem is a format for args.
 func (e *exam) found(id string, s health.Severity, subject, problem string, args ...any) {
 	e.findings = append(e.findings, health.Found(id, s, subject, problem, args...))
+}
+
+// has reports whether there is already a finding with this ID and subject.
+func (e *exam) has(id, subject string) bool {
+	return slices.ContainsFunc(e.findings, func(f health.Finding) bool { return f.ID == id && f.Subject == subject })
 }
 
 // unchecked adds a finding that something could not be checked.

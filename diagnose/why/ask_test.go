@@ -14,22 +14,24 @@ import (
 
 	"github.com/chancery-project/chancery/admin/client"
 	"github.com/chancery-project/chancery/api/adminv1"
-	"github.com/chancery-project/chancery/api/chanceryv1"
 )
 
 // replica is one of the live replicas a and b. It gives its answers in turn, and repeats the last.
 type replica struct {
-	chanceryv1.UnimplementedAdminServer
+	adminv1.UnimplementedOperatorServer
 	adminv1.UnimplementedInspectionServer
 	answers []*answer
 	calls   atomic.Int32
 }
 
-func (*replica) ListReplicas(
-	context.Context, *chanceryv1.ListReplicasRequest,
-) (*chanceryv1.ListReplicasResponse, error) {
-	all := []*chanceryv1.Replica{{Name: "a"}, {Name: "b"}, {Name: "dead", DeclaredDead: at(0)}}
-	return &chanceryv1.ListReplicasResponse{Replicas: all}, nil
+func (r *replica) DescribeServer(context.Context, *adminv1.DescribeServerRequest) (*adminv1.ServerDescription, error) {
+	d := &adminv1.ServerDescription{
+		Replica: "b", Release: "devel", Replicas: []*adminv1.ListedReplica{{Name: "a"}, {Name: "b"}, {Name: "dead", Dead: true}},
+	}
+	if len(r.answers) > 0 {
+		d.Replica = r.answers[0].Replica
+	}
+	return d, nil
 }
 
 func (r *replica) InspectWorkload(context.Context, *adminv1.InspectWorkloadRequest) (*answer, error) {
@@ -37,25 +39,21 @@ func (r *replica) InspectWorkload(context.Context, *adminv1.InspectWorkloadReque
 }
 
 // serve starts a replica. Without answers it lacks the Inspection service.
-func serve(t *testing.T, answers ...*answer) *client.Conn {
+func serve(t *testing.T, answers ...*answer) client.Target {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
 	g := grpc.NewServer()
 	r := &replica{answers: answers}
-	if chanceryv1.RegisterAdminServer(g, r); len(answers) > 0 {
+	if adminv1.RegisterOperatorServer(g, r); len(answers) > 0 {
 		adminv1.RegisterInspectionServer(g, r)
 	}
 	go g.Serve(l)
 	t.Cleanup(g.Stop)
-	conn, err := client.NewConn("server", l.Addr().String(),
-		grpc.WithTransportCredentials(insecure.NewCredentials()))
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { conn.Close() })
-	return conn
+	return client.Target{Name: "server", Dial: func(context.Context) (*client.Conn, error) {
+		return client.NewConn("server", l.Addr().String(), grpc.WithTransportCredentials(insecure.NewCredentials()))
+	}}
 }
 
 func TestRunAsksEveryReplica(t *testing.T) {
@@ -64,20 +62,26 @@ func TestRunAsksEveryReplica(t *testing.T) {
 	b := s.replica()
 	lagging := proto.CloneOf(a)
 	lagging.Agents[0].UpdatePending = true
-	type conns = []*client.Conn
+	down := client.Target{Dial: func(context.Context) (*client.Conn, error) { return nil, errors.New("refused") }}
+	type targets = []client.Target
 	for name, c := range map[string]struct {
-		conns   conns
-		dialErr error
+		targets targets
 		want    string
 	}{
-		"both":              {conns{serve(t, b), serve(t, a)}, nil, "proxy agree"},
-		"update on its way": {conns{serve(t, b), serve(t, lagging, a)}, nil, "proxy agree"},
-		"one, twice":        {conns{serve(t, a), serve(t, a)}, nil, "replica b was not asked."},
-		"one is down":       {conns{serve(t, a)}, errors.New("refused"), "replica b could not be asked: refused"},
-		"one lacks the RPC": {conns{serve(t), serve(t, a)}, nil, "too old for this command"},
-		"all are down":      {nil, errors.New("refused"), "error: refused"},
+		"both":              {targets{serve(t, b), serve(t, a)}, "proxy agree"},
+		"update on its way": {targets{serve(t, b), serve(t, lagging, a)}, "proxy agree"},
+		"one, twice":        {targets{serve(t, a), serve(t, a)}, "replica b was not asked."},
+		"one is down":       {targets{serve(t, a), down}, "replica b could not be asked: refused"},
+		"one lacks the RPC": {targets{serve(t), serve(t, a)}, "too old for this command"},
+		"all are down":      {targets{down, down}, "error: refused"},
 	} {
-		report, err := (&Inspector{Address: "tls://servers", Conns: c.conns, DialErr: c.dialErr}).Run(t.Context(), s.Request)
+		client.Register("replicas", func(context.Context, string) (targets, error) { return c.targets, nil })
+		var report Report
+		all, err := client.DialReplicas(t.Context(), "replicas://all")
+		if err == nil {
+			report, err = (&Inspector{Replicas: all}).Run(t.Context(), s.Request)
+			all.Close()
+		}
 		if err != nil {
 			report.Summary = "error: " + err.Error()
 		}

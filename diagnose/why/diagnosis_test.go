@@ -102,6 +102,13 @@ var cases = []struct {
 	{"no proxy", func(s *podFacts) { s.agent.Report.Consumers = nil }, Healthy, "Server and agent agree; no proxy"},
 	{"refused agent", func(s *podFacts) { s.Agents = nil; s.Refusals = refusal("agent", "", "AGENT_UNSUPPORTED", 1) },
 		Unhealthy, "has a problem: the server refuses its agent"},
+	{"agent refused before its upgrade", func(s *podFacts) {
+		s.replica().Refusals = refusal(s.agent.SpiffeId, "", "AGENT_UNSUPPORTED", 1)
+	}, Incomplete, "may have been upgraded since"},
+	{"outdated proxy", func(s *podFacts) {
+		s.agent.Report.Refusals = refusal("", "foo/web-1", "proxy_outdated", 0)
+		s.agent.Report.Refusals[0].Detail = "Envoy 1.36 is too old"
+	}, Unhealthy, "refuses to configure the proxy of foo/web-1: Envoy 1.36 is too old"},
 	{"agent on another replica", func(s *podFacts) { s.replica() }, Healthy, "on replica a"},
 	{"agent's release", func(s *podFacts) { s.agent.Release = "0.9.0" }, Healthy, "; release 0.9.0"},
 	{"agent's own finding", func(s *podFacts) {

@@ -1,5 +1,5 @@
 // Package why explains why a pod or a machine has or lacks an identity, and whether server, agent and proxy agree.
-// An Inspector collects the facts from the replicas, and Diagnose is a pure function of them. RunIdentity finds the
+// An Inspector collects the facts from the replicas, and Diagnose is a pure function of them. It also finds the
 // pods and machines of a SPIFFE ID, and diagnoses each. Whatever could not be checked is reported as unknown, never as
 // agreement.
 //

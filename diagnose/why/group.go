@@ -49,10 +49,9 @@ func (s Subject) Diagnose(ctx context.Context, servers *Inspector) (Report, erro
 			return report, nil
 		}
 	}
-	group, members, listErr := s.Members(ctx, servers.Conns)
+	group, members, listErr := s.Members(ctx, servers.Replicas)
 	if len(members) == 0 && s.Deployment {
-		return report, cmp.Or(client.Explain(servers.Address, listErr), servers.DialErr,
-			errors.New(group+" has no pods"))
+		return report, cmp.Or(listErr, errors.New(group+" has no pods"))
 	} else if len(members) == 0 {
 		if report.missing && strings.HasPrefix(s.Name, "node/") {
 			report.Summary = plain(group + " does not exist, or has no pods. " + report.Summary)
@@ -66,9 +65,7 @@ func (s Subject) Diagnose(ctx context.Context, servers *Inspector) (Report, erro
 
 // Members takes the subject for a Deployment or a node, and returns its pods. group names it, as in "Node a". The
 // answer comes from the first server that gives one.
-func (s Subject) Members(
-	ctx context.Context, conns []*client.Conn,
-) (group string, _ []*adminv1.Member, err error) {
+func (s Subject) Members(ctx context.Context, all *client.Replicas) (group string, _ []*adminv1.Member, err error) {
 	namespace, name, qualified := strings.Cut(s.Name, "/")
 	group = "Deployment " + s.Name
 	q := &adminv1.InspectWorkloadRequest{Cluster: s.Cluster, Namespace: namespace, Pod: name, Members: true}
@@ -78,13 +75,13 @@ func (s Subject) Members(
 	}
 	ctx, cancel := context.WithTimeout(ctx, AskTimeout)
 	defer cancel()
-	for _, conn := range conns {
+	for _, r := range all.Reached {
 		var a *answer
-		if a, err = adminv1.NewInspectionClient(conn).InspectWorkload(ctx, q); err == nil {
+		if a, err = adminv1.NewInspectionClient(r.Conn).InspectWorkload(ctx, q); err == nil {
 			return group, a.GetMembers(), nil
 		}
 	}
-	return group, nil, err
+	return group, nil, client.Explain(all.Address, err)
 }
 
 // diagnoseGroup sums up the reports on the pods of a Deployment or a node. pods is their number, which may exceed that

@@ -1,6 +1,7 @@
 package why
 
 import (
+	"slices"
 	"strings"
 
 	"github.com/chancery-project/chancery/api/adminv1"
@@ -91,7 +92,12 @@ func (h *holderCheck) checkAgent(from *answer, a *adminv1.InspectedAgent) {
 // checkRefusedAgent adds a finding, and returns true, if the server refuses the subject's agent as too old.
 func (h *holderCheck) checkRefusedAgent() bool {
 	for _, a := range h.in.Answers {
-		if r := collect.Find(a.GetRefusals(), refusesAgent); r != nil {
+		switch r := collect.Find(a.GetRefusals(), refusesAgent); {
+		case r == nil:
+		case h.admittedElsewhere(r.GetCaller(), a):
+			h.report.Add("agent", Unknown, "ask again in two minutes",
+				"an old agent at %s was refused%s, and may have been upgraded since", r.GetRemote(), h.in.on(a))
+		default:
 			h.unsure = true
 			h.report.Add("agent", Problem, r.GetDetail()+" (docs/install/upgrades.md)",
 				"the server refuses its agent at %s as too old, so it gets no new roots, CRLs or policies",
@@ -100,6 +106,16 @@ func (h *holderCheck) checkRefusedAgent() bool {
 		}
 	}
 	return false
+}
+
+// admittedElsewhere reports whether an agent with an identity is connected to another replica than the one that has
+// refused it. That replica remembers the refusal for some minutes, also after the agent's upgrade.
+func (h *holderCheck) admittedElsewhere(id string, refuser *answer) bool {
+	return slices.ContainsFunc(h.in.Answers, func(a *answer) bool {
+		return a != refuser && slices.ContainsFunc(a.GetAgents(), func(x *adminv1.InspectedAgent) bool {
+			return pathOf(x.GetSpiffeId()) == pathOf(id)
+		})
+	})
 }
 
 // refusesAgent reports whether a refusal is that of an agent whose release is not supported.

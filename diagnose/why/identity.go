@@ -46,6 +46,8 @@ func checkInUse(report *Report, f *identityFacts) {
 	diagnosed := f.users[:min(len(f.users), maxDiagnosed)]
 	mayHaveAgent := func(u *identityUser) bool { return u.report == nil || !u.report.agentAbsent }
 	switch {
+	case len(f.heldAs) > 0 && !slices.Contains(f.heldAs, f.id):
+		report.Add("identity", OK, "", "a certificate for it is in use, with the name %s", f.heldAs[0])
 	case slices.ContainsFunc(f.users, func(u *identityUser) bool { return u.holds }):
 		report.Add("identity", OK, "", "a certificate for it is in use")
 	case len(f.silent) > 0:

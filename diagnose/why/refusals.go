@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/chancery-project/chancery/agent"
 	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/internal/text"
 )
@@ -94,8 +95,8 @@ func checkRefusals(report *Report, in *inspection, usable bool) {
 	}
 }
 
-// checkAttestation reports the callers that the agent has refused. That is a problem only while the agent serves no
-// other caller.
+// checkAttestation reports the callers that the agent has refused. Except for an outdated proxy, that is a problem only
+// while the agent serves no other caller.
 func checkAttestation(report *Report, a *adminv1.InspectedAgent) {
 	seen := a.GetReport()
 	served := slices.ContainsFunc(seen.GetConsumers(), (*adminv1.AgentConsumer).GetConnected)
@@ -103,6 +104,9 @@ func checkAttestation(report *Report, a *adminv1.InspectedAgent) {
 		age := seen.GetTime().AsTime().Sub(r.GetLast().AsTime())
 		fix := remedy(r.GetReason(), fixAgentLog)
 		switch {
+		case r.GetReason() == agent.ReasonOutdatedProxy:
+			report.Add("proxy", Problem, "replace the proxy (docs/traffic/proxy.md#outdated-proxies)",
+				"the agent refuses to configure the proxy of %s: %s", r.GetPod(), r.GetDetail())
 		case age > remembered: // too old to mention
 		case a.GetKind() == KindNode && r.GetPod() == "":
 			if !served {

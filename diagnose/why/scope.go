@@ -48,7 +48,7 @@ func RunScope(
 		unknown = append(unknown, fmt.Sprintf("%d more machines and pods; ask `chancery why NAME` about each",
 			len(subjects)-maxInScope))
 	}
-	reports, err = inspectorOf(all, extensions).runEach(ctx, subjects)
+	reports, err = (&Inspector{all, extensions}).runEach(ctx, subjects)
 	return reports, unknown, err
 }
 

@@ -62,11 +62,12 @@ type refusals struct {
 
 type refusal struct {
 	reason outdatedError
+	podUID string // empty unless the agent serves a node
 	at     time.Time
 }
 
 // add records a refusal. It reports whether that is new: the workload had none that lasts, or one for another reason.
-func (x *refusals) add(workload string, reason outdatedError) (first bool) {
+func (x *refusals) add(workload, podUID string, reason outdatedError) (first bool) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	x.prune()
@@ -74,7 +75,7 @@ func (x *refusals) add(workload string, reason outdatedError) (first bool) {
 		x.byWorkload = map[string]refusal{}
 	}
 	last := x.byWorkload[workload]
-	x.byWorkload[workload] = refusal{reason, time.Now()}
+	x.byWorkload[workload] = refusal{reason, podUID, time.Now()}
 	return last.reason != reason
 }
 
@@ -99,4 +100,19 @@ func (x *refusals) lines() (all []string) {
 func (s *Server) Refusals() []string {
 	all := s.refusals.lines()
 	return all[:min(len(all), maxRefusalNotices)]
+}
+
+// RefusedProxies returns why the outdated proxies of a pod are refused, by workload. An empty podUID selects all.
+func (s *Server) RefusedProxies(podUID string) map[string]string {
+	x := &s.refusals
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	x.prune()
+	reasons := map[string]string{}
+	for workload, r := range x.byWorkload {
+		if podUID == "" || r.podUID == podUID {
+			reasons[workload] = string(r.reason)
+		}
+	}
+	return reasons
 }

@@ -215,7 +215,9 @@ func (s *Server) DeltaAggregatedResources(conn deltaConn) error {
 	proxy, err := proxyOf(first.GetNode())
 	if err != nil {
 		// An outdated proxy keeps trying, and is logged only once.
-		if reason, outdated := errors.AsType[outdatedError](err); !outdated || s.refusals.add(w.fullName(), reason) {
+		reason, outdated := errors.AsType[outdatedError](err)
+		peer, _ := socket.PeerOf(conn.Context())
+		if !outdated || s.refusals.add(w.fullName(), peer.PodUID, reason) {
 			st.logger.Warn("proxy refused", "workload", w.fullName(), "error", err.Error())
 		}
 		return refusedError(err)

@@ -2,6 +2,7 @@ package meshagent
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 
 	"github.com/chancery-project/chancery/agent"
@@ -12,6 +13,9 @@ import (
 	"github.com/chancery-project/chancery/sds"
 	"github.com/chancery-project/chancery/sds/xds"
 )
+
+// maxReportedProxies limits the outdated proxies in the report on a machine.
+const maxReportedProxies = 5
 
 // checks is the mesh's agent.Checks.
 type checks struct {
@@ -31,7 +35,16 @@ func (c checks) Programs(workloads map[string]agent.Workload) []*chanceryv1.Repo
 	return c.handshakes.programs(workloads)
 }
 
-func (c checks) Describe(podUID string, out *adminv1.AgentReport) { c.policies.describe(podUID, out) }
+// Describe adds a workload's policies, and its first few outdated proxies.
+func (c checks) Describe(podUID string, out *adminv1.AgentReport) {
+	c.policies.describe(podUID, out)
+	reasons := c.proxies.RefusedProxies(podUID)
+	for _, workload := range slices.Sorted(maps.Keys(reasons))[:min(len(reasons), maxReportedProxies)] {
+		out.Refusals = append(out.Refusals, &adminv1.RecentRefusal{
+			Reason: agent.ReasonOutdatedProxy, Detail: reasons[workload], Pod: workload, Count: 1, Last: out.GetTime(),
+		})
+	}
+}
 
 // unreadableFiles returns a notice if a proxy cannot load the files of a TLS rule. It names only the first such proxy.
 func unreadableFiles(streams []sds.StreamStatus) []string {

@@ -35,8 +35,8 @@ type access struct {
 	Search  string
 }
 
-func loadAccess(ctx context.Context, exports *exportReader, survey *console.Survey, query url.Values) (any, error) {
-	page, m, err := fetchTargets(ctx, exports, survey, "access", query,
+func loadAccess(ctx context.Context, exports *exportReader, visit *console.Visit, query url.Values) (any, error) {
+	page, m, err := fetchTargets(ctx, exports, visit, "access", query,
 		&chanceryv1.WorkloadQuery{Search: query.Get("q"), Limit: console.PageSize})
 	return &access{page, m != nil, query.Get("q")}, err
 }
@@ -44,7 +44,7 @@ func loadAccess(ctx context.Context, exports *exportReader, survey *console.Surv
 // fetchTargets returns one page of workloads: the one after the cursor in the URL's parameter "after", or the one
 // before the cursor in "before". It also returns the joined export, and no rows if that is nil.
 func fetchTargets(
-	ctx context.Context, exports *exportReader, survey *console.Survey, path string, query url.Values,
+	ctx context.Context, exports *exportReader, visit *console.Visit, path string, query url.Values,
 	q *chanceryv1.WorkloadQuery,
 ) (v console.Listing[target], _ *joinedExport, _ error) {
 	q.Cursor = query.Get("after")
@@ -52,11 +52,11 @@ func fetchTargets(
 		q.Cursor = before
 		q.Backward = true
 	}
-	m, err := exports.fetch(ctx, survey, q)
+	m, err := exports.fetch(ctx, visit, q)
 	if m != nil && len(m.workloads) == 0 && m.before+m.after > 0 { // the rows beyond the cursor are gone
 		q.Cursor = ""
 		q.Backward = false
-		m, err = exports.fetch(ctx, survey, q)
+		m, err = exports.fetch(ctx, visit, q)
 	}
 	if m == nil {
 		return v, nil, err

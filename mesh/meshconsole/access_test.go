@@ -113,3 +113,16 @@ func TestPodsWithOtherPortsContinueTheirWorkloadsRow(t *testing.T) {
 		t.Errorf("the rows are %q", rows)
 	}
 }
+
+func TestAWorkloadThatIsGoneIsNotReplacedByItsNamesake(t *testing.T) {
+	first := policy.Workload{Namespace: "foo", Name: "vm", ServiceAccount: "first", Labels: map[string]string{"app": "one"}}
+	second := policy.Workload{Namespace: "foo", Name: "vm", ServiceAccount: "second"}
+	get := browse(t, (&fakeReplica{Name: "a", pods: []policy.Workload{first, second}}).serve(t))
+	explain := consoletest.Matches(`href="./(workload\?.*?)"`, get("access?q=first"))[0] + "&from=foo/web"
+	get(explain, `Service account <span class="mono">first<`, "app=one", `id="verdict"`)
+
+	get = browse(t, (&fakeReplica{Name: "a", pods: []policy.Workload{second}}).serve(t))
+	if body := get(explain, "unknown workload foo/vm"); strings.Contains(body, `id="verdict"`) {
+		t.Errorf("the page answers for another workload:\n%s", body)
+	}
+}

@@ -39,13 +39,16 @@ func (m *joinedExport) sets(of ...*workloads.Workload) []*policy.Set {
 }
 
 // find returns the workload that a link or a user names. Workloads with one name, such as two versions of a
-// Deployment, differ in the variant parameter.
+// Deployment, differ in the variant parameter. A variant that is gone is never replaced by another.
 func (m *joinedExport) find(query url.Values) (*workloads.Workload, error) {
 	name := query.Get("name")
 	for _, w := range m.workloads {
 		if query.Has("variant") && w.String() == name && variantOf(w) == query.Get("variant") {
 			return w, nil
 		}
+	}
+	if query.Has("variant") {
+		return nil, fmt.Errorf("unknown workload %s: the one that you selected has stopped or changed", name)
 	}
 	// The errors of Find are replaced, because they are written for commands: they suggest flags, and assume that all
 	// workloads are loaded.

@@ -34,20 +34,20 @@ type object struct {
 // fetch reads the policies from the leader, and the selected workloads from all replicas. It returns nil if the
 // server has no policy configuration.
 func (r *exportReader) fetch(
-	ctx context.Context, survey *console.Survey, q *chanceryv1.WorkloadQuery,
+	ctx context.Context, visit *console.Visit, q *chanceryv1.WorkloadQuery,
 ) (*joinedExport, error) {
-	if survey.State().Policies == nil {
+	if visit.State().Policies == nil {
 		return nil, nil
 	}
-	exports, err := console.Gather(survey, func(c *client.Conn) (*export, error) { return fetchExport(ctx, c, q) })
+	exports, err := console.Ask(ctx, visit, func(c *client.Conn) (*export, error) { return fetchExport(ctx, c, q) })
 	if err != nil {
 		return nil, err
 	}
 	for _, message := range exports[0].GetSourceErrors() {
-		survey.AddGap("Policies may be missing or out of date: " + message)
+		visit.AddGap("Policies may be missing or out of date: " + message)
 	}
 	if exports[0].GetSummary().GetPods() >= parse.MaxExportedPods {
-		survey.AddGap(fmt.Sprintf("Workloads may be missing: a server lists at most %d pods besides those "+
+		visit.AddGap(fmt.Sprintf("Workloads may be missing: a server lists at most %d pods besides those "+
 			"of its agents.", parse.MaxExportedPods))
 	}
 	m, err := r.parse(exports)

@@ -15,14 +15,14 @@ var templates embed.FS
 var styles string
 
 // policyLoader is a console.Loader that needs the servers' policies.
-type policyLoader func(context.Context, *exportReader, *console.Survey, url.Values) (any, error)
+type policyLoader func(context.Context, *exportReader, *console.Visit, url.Values) (any, error)
 
 // Extension returns the mesh's pages.
 func Extension() console.Extension {
 	exports := new(exportReader)
 	withPolicies := func(load policyLoader) console.Loader {
-		return func(ctx context.Context, survey *console.Survey, query url.Values) (any, error) {
-			return load(ctx, exports, survey, query)
+		return func(ctx context.Context, visit *console.Visit, query url.Values) (any, error) {
+			return load(ctx, exports, visit, query)
 		}
 	}
 	return console.Extension{Files: templates, Styles: styles, Pages: []console.Page{

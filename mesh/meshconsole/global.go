@@ -23,8 +23,8 @@ type globalServices struct {
 
 // loadGlobalServices lists the global Services that the first replica knows. A cluster is shown as unreachable if any
 // replica cannot watch it.
-func loadGlobalServices(ctx context.Context, survey *console.Survey, query url.Values) (any, error) {
-	answers, err := console.Gather(survey, func(c *client.Conn) (*chanceryv1.GetMeshStatusResponse, error) {
+func loadGlobalServices(ctx context.Context, visit *console.Visit, query url.Values) (any, error) {
+	answers, err := console.Ask(ctx, visit, func(c *client.Conn) (*chanceryv1.GetMeshStatusResponse, error) {
 		resp, err := chanceryv1.NewMeshClient(c).GetMeshStatus(ctx, &chanceryv1.GetMeshStatusRequest{},
 			console.LargeResponse)
 		if status.Code(err) == codes.FailedPrecondition {
@@ -48,7 +48,7 @@ func loadGlobalServices(ctx context.Context, survey *console.Survey, query url.V
 		}
 	}
 	rows := slices.DeleteFunc(first.GetGlobalServices(), func(s *chanceryv1.GlobalService) bool {
-		return !survey.Search.Matches(s.Name)
+		return !visit.Search.Matches(s.Name)
 	})
 	v.Listing = console.Paginate(rows, "global", query)
 	return v, nil

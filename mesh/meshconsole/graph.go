@@ -78,10 +78,10 @@ func (a account) source() source {
 		a.namespace+"/ "+a.name)}
 }
 
-func loadGraph(ctx context.Context, exports *exportReader, survey *console.Survey, query url.Values) (any, error) {
+func loadGraph(ctx context.Context, exports *exportReader, visit *console.Visit, query url.Values) (any, error) {
 	g := &graph{Search: query.Get("q"), Namespace: query.Get("namespace")}
 	q := &chanceryv1.WorkloadQuery{Search: g.Search, Namespace: g.Namespace, Limit: graphTargets, WantAccounts: true}
-	page, m, err := fetchTargets(ctx, exports, survey, "graph", query, q)
+	page, m, err := fetchTargets(ctx, exports, visit, "graph", query, q)
 	if m == nil {
 		return g, err
 	}

@@ -54,8 +54,8 @@ type namespaces struct {
 	Mesh    census
 }
 
-func loadNamespaces(ctx context.Context, exports *exportReader, survey *console.Survey, query url.Values) (any, error) {
-	m, err := exports.fetch(ctx, survey, &chanceryv1.WorkloadQuery{WantCoverage: true})
+func loadNamespaces(ctx context.Context, exports *exportReader, visit *console.Visit, query url.Values) (any, error) {
+	m, err := exports.fetch(ctx, visit, &chanceryv1.WorkloadQuery{WantCoverage: true})
 	if m == nil {
 		return new(namespaces), err
 	}
@@ -71,7 +71,7 @@ func loadNamespaces(ctx context.Context, exports *exportReader, survey *console.
 	}
 	var rows []*census
 	for _, name := range slices.Sorted(maps.Keys(byName)) {
-		if survey.Search.Matches(name) {
+		if visit.Search.Matches(name) {
 			rows = append(rows, byName[name])
 		}
 	}

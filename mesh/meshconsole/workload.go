@@ -41,8 +41,8 @@ type caller struct {
 	OnTCP            policy.Outcome // the outcome if the port were plain TCP; see explain.Explanation
 }
 
-func loadWorkload(ctx context.Context, exports *exportReader, survey *console.Survey, query url.Values) (any, error) {
-	m, err := exports.fetch(ctx, survey, &chanceryv1.WorkloadQuery{Name: new(query.Get("name")), WantAccounts: true})
+func loadWorkload(ctx context.Context, exports *exportReader, visit *console.Visit, query url.Values) (any, error) {
+	m, err := exports.fetch(ctx, visit, &chanceryv1.WorkloadQuery{Name: new(query.Get("name")), WantAccounts: true})
 	if m == nil {
 		return &workload{Missing: "policies are not enabled on this server"}, err
 	}
@@ -57,7 +57,7 @@ func loadWorkload(ctx context.Context, exports *exportReader, survey *console.Su
 	}
 	v := &workload{target: m.targetOf(w, set), Variant: variantOf(w), Rules: rulesOf(set), Form: formOf(query),
 		Submitted: query.Has("from")}
-	q, err := v.Form.query(m.own, w, set, survey.Now())
+	q, err := v.Form.query(m.own, w, set, visit.Now())
 	if err != nil {
 		v.Invalid = err.Error()
 		return v, nil

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"net"
 	"net/netip"
@@ -87,7 +86,7 @@ func serviceOfHost(host, from string) (namespace, service string) {
 func RunCall(ctx context.Context, servers *why.Inspector, c Call) (CallReport, error) {
 	f, err := describeCall(ctx, servers, c.Ends)
 	if f == nil {
-		return CallReport{}, cmp.Or(err, servers.DialErr, errors.New("no server to ask"))
+		return CallReport{}, err
 	}
 	var subjects []*adminv1.InspectWorkloadRequest
 	add := func(w callpath.Workload) {
@@ -118,12 +117,12 @@ func RunCall(ctx context.Context, servers *why.Inspector, c Call) (CallReport, e
 func describeCall(
 	ctx context.Context, servers *why.Inspector, q *adminv1.DescribeCallRequest,
 ) (_ *callpath.Facts, failure error) {
-	for _, conn := range servers.Conns {
+	for _, r := range servers.Replicas.Reached {
 		limited, cancel := context.WithTimeout(ctx, why.AskTimeout)
-		resp, err := adminv1.NewTrafficClient(conn).DescribeCall(limited, q)
+		resp, err := adminv1.NewTrafficClient(r.Conn).DescribeCall(limited, q)
 		cancel()
 		f := new(callpath.Facts)
-		if err = client.Explain(servers.Address, err); err == nil {
+		if err = client.Explain(servers.Replicas.Address, err); err == nil {
 			if err = json.Unmarshal(resp.GetFacts(), f); err == nil {
 				return f, nil
 			}

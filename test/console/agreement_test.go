@@ -200,6 +200,22 @@ func (s *scenario) searches(t *testing.T) {
 	if out := s.output(t, "revoke", "list"); !strings.Contains(out, catalog+"  "+counted) {
 		t.Errorf("revoke list: %s", out)
 	}
+	s.output(t, "restore", catalog)
+	s.submit(t)
+	s.shows(t, "main", "this serial stays revoked", "identity restored")
+	s.audit(t, "revocations-restored")
+
+	// Identities shows only the end of a serial. No revocation names this one, and its agent keeps reporting it.
+	const checkout = "/ns/shop/sa/checkout"
+	inUse := s.serials(t, checkout, 1)[0]
+	s.output(t, "revoke", checkout)
+	for _, digits := range []int{10, 20} {
+		s.submit(t, "q", inUse[len(inUse)-digits:])
+		s.shows(t, "main", checkout, "1–1 of 1")
+	}
+	s.submit(t, "q", "0123456789")
+	s.shows(t, "main", "It is not known", "search for the whole one")
+
 	s.open(t, "identities")
 	s.submit(t, "q", strings.Repeat("ab", 20))
 	s.shows(t, "main", "No certificate matches")
@@ -240,7 +256,7 @@ func (s *scenario) migration(t *testing.T) {
 func (s *scenario) outageOnEveryPage(t *testing.T) {
 	s.open(t, "nodes")
 	must(t, s.server.Signal(syscall.SIGSTOP))
-	s.waitFor(t, "main", "cannot be queried", "did not answer in time")
+	s.waitFor(t, "main", "server.silent", "did not respond")
 	s.hides(t, "main", "rpc error")
 	s.audit(t, "frozen")
 	must(t, s.server.Signal(syscall.SIGCONT))
@@ -248,7 +264,7 @@ func (s *scenario) outageOnEveryPage(t *testing.T) {
 	await := func(page string, outage bool) {
 		process.Eventually(t, waitTimeout, "page "+page, func() error {
 			eval[bool](t, s.browser, `document.dispatchEvent(new Event("visibilitychange"))`)
-			if text := s.text(t, "main"); strings.Contains(text, "cannot be queried") != outage {
+			if text := s.text(t, "main"); strings.Contains(text, "is not listening") != outage {
 				return fmt.Errorf("it shows: %s", text)
 			}
 			return nil
@@ -266,4 +282,28 @@ func (s *scenario) outageOnEveryPage(t *testing.T) {
 		s.startServer(t)
 		await(page, false)
 	}
+
+	t.Log("an outage keeps what was typed")
+	s.waitFor(t, "main", "Explain a request") // its agent has reconnected
+	eval[string](t, s.browser, `document.querySelector("[name=path]").value = "/typed"`)
+	must(t, s.server.Stop(t, waitTimeout))
+	await("workload", true)
+	s.startServer(t)
+	s.waitFor(t, "main", "Explain a request")
+	if got := eval[string](t, s.browser, `document.querySelector("[name=path]").value`); got != "/typed" {
+		t.Errorf("the field holds %q", got)
+	}
+
+	t.Log("a page that was opened in an outage gets its title")
+	must(t, s.server.Stop(t, waitTimeout))
+	s.load(t, 502, chromedp.Reload())
+	s.startServer(t)
+	s.waitFor(t, "h1", "Who may call shop/")
+
+	t.Log("a paused page shows an outage")
+	s.open(t, "")
+	must(t, chromedp.Do(s.ctx, chromedp.Click("#pause")))
+	must(t, s.server.Stop(t, waitTimeout))
+	await("paused", true)
+	s.shows(t, "#pause", "Resume")
 }

@@ -69,7 +69,10 @@ func (s *scenario) signIn(t *testing.T) {
 
 	s.load(t, 403, chromedp.Navigate(first))
 	s.shows(t, "main", "already used", "shows a new URL")
+	s.waitFor(t, "#resume:not([hidden])", "Go to the overview")
 	s.audit(t, "signin")
+	s.follow(t, "#resume a")
+	s.shows(t, "h1", "Overview")
 	urls := s.urls()
 	if len(urls) != 2 {
 		t.Fatalf("the console printed %q, want one new URL", urls)
@@ -307,7 +310,7 @@ func (s *scenario) outage(t *testing.T) {
 
 	s.open(t, "rotation")
 	must(t, s.server.Stop(t, waitTimeout))
-	s.waitFor(t, "main", "critical", "cannot be queried", "Remedy")
+	s.waitFor(t, "main", "critical", "is not listening", "Remedy")
 	s.audit(t, "down")
 	if text := s.text(t, "body"); strings.Contains(text, "of the root") || strings.Contains(text, "No problems") {
 		t.Errorf("the page still shows old data: %s", text)

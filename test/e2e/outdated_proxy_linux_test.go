@@ -188,6 +188,11 @@ func TestAnOutdatedProxyIsRefused(t *testing.T) {
 		}
 		return errors.New(out)
 	})
+	for pod, want := range map[*netPod]bool{old: true, current: false} {
+		if out, _, _ := Run(t, "", "why", "shop/"+pod.Name, "-o", "json", "-c", s.Config); strings.Contains(out, reason) != want {
+			t.Errorf("why for %s:\n%s", pod.Name, out)
+		}
+	}
 	hook.expect(false, "used by "+workload+"\n")
 	held("the refusal")
 	stop()

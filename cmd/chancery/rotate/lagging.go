@@ -2,7 +2,6 @@ package rotate
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -10,6 +9,7 @@ import (
 
 	"github.com/chancery-project/chancery/admin/client"
 	"github.com/chancery-project/chancery/admin/portforward"
+	"github.com/chancery-project/chancery/admin/status"
 	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/document"
@@ -108,35 +108,33 @@ func (c *Caller) listAll(ctx context.Context, root string) listing {
 }
 
 // list sends a request to every replica and joins the answers. Failures are in the result.
-func (c *Caller) list(ctx context.Context, q *adminv1.ListLaggingRequest) (l listing) {
-	address, err := c.server.Path(ctx)
-	if err == nil {
-		l.answers, err = fetchLagging(ctx, address, q)
-	}
-	if err != nil {
+func (c *Caller) list(ctx context.Context, q *adminv1.ListLaggingRequest) listing {
+	answers, silence, err := c.fetchLagging(ctx, q)
+	l := listing{answers: client.Values(answers), errors: silence.All()}
+	l.Consumers = forecast.Join(l.answers)
+	if err != nil && len(l.errors) == 0 {
 		l.errors = strings.Split(err.Error(), "\n")
 	}
-	l.Consumers = forecast.Join(l.answers)
 	return l
 }
 
-// fetchLagging returns the answers of the replicas that gave one, and an error for the others.
-func fetchLagging(
-	ctx context.Context, address string, q *adminv1.ListLaggingRequest,
-) ([]*adminv1.ListLaggingResponse, error) {
-	dialing, cancel := context.WithTimeout(ctx, laggingTimeout)
-	defer cancel()
-	conns, dialErr := client.DialAll(dialing, address)
-	ask := func(ctx context.Context, conn *client.Conn) (*adminv1.ListLaggingResponse, error) {
-		defer conn.Close()
-		answer, err := adminv1.NewInspectionClient(conn).ListLagging(ctx, q)
-		if err != nil {
-			return nil, fmt.Errorf("%s: %w", conn.Name, client.Explain(address, err))
-		}
-		return answer, nil
+// fetchLagging returns the answers of the replicas that gave one, and describes the others.
+func (c *Caller) fetchLagging(
+	ctx context.Context, q *adminv1.ListLaggingRequest,
+) (_ []client.Answer[*adminv1.ListLaggingResponse], silence client.Silence, _ error) {
+	address, err := c.server.Path(ctx)
+	if err != nil {
+		return nil, silence, err
 	}
-	answers, errs := client.Parallel(ctx, conns, laggingTimeout, ask)
-	return answers, errors.Join(append(errs, dialErr)...)
+	all, err := status.Surveyor{Timeout: laggingTimeout}.Dial(ctx, address)
+	if err != nil {
+		return nil, silence, err
+	}
+	defer all.Close()
+	return client.CallAll(ctx, all, laggingTimeout,
+		func(ctx context.Context, r *client.Replica) (*adminv1.ListLaggingResponse, error) {
+			return adminv1.NewInspectionClient(r.Conn).ListLagging(ctx, q)
+		})
 }
 
 // json returns the consumers that lag now. behind is how many agents and clients the gate counts.
@@ -175,7 +173,7 @@ func moreAbout(s *statusJSON, g *gateJSON) (all []string) {
 	if lagging == nil || g.Name != phases.GateConsumers || lagging.Unlisted == 0 || s.listed.Foreseen {
 		return all
 	}
-	cause := ", which can be some seconds old. If the CA has further replicas, give --admin the address of each"
+	cause := ", which can be some seconds old"
 	if len(lagging.Errors) > 0 {
 		cause = ": " + strings.Join(lagging.Errors, "; ")
 	}

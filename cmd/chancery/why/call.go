@@ -96,16 +96,16 @@ func (f *callFlags) run(
 	}
 	ctx := cmd.Context()
 	out := cmd.OutOrStdout()
-	address, err := server.Path(ctx)
+	all, err := client.FindReplicas(ctx, server.Path)
 	if err != nil {
-		return err
+		return fmt.Errorf("why: %w", err)
 	}
-	servers := why.Dial(ctx, address, extensions)
-	defer servers.Close()
+	defer all.Close()
+	servers := &why.Inspector{Replicas: all, Extensions: extensions}
 	if from.Deployment {
-		group, pods, err := from.Members(ctx, servers.Conns)
+		group, pods, err := from.Members(ctx, all)
 		if len(pods) == 0 {
-			err = cmp.Or(client.Explain(address, err), servers.DialErr, errors.New(group+" has no pods"))
+			err = cmp.Or(err, errors.New(group+" has no pods"))
 			return fmt.Errorf("why: %w", err)
 		}
 		c.Ends.Pod = path.Base(pods[0].GetPod())

@@ -77,13 +77,12 @@ func diagnoseWorkload(
 	if err != nil {
 		return why.Report{}, err
 	}
-	address, err := server.Path(ctx)
+	all, err := client.FindReplicas(ctx, server.Path)
 	if err != nil {
 		return why.Report{}, err
 	}
-	servers := why.Dial(ctx, address, extensions)
-	defer servers.Close()
-	return subject.Diagnose(ctx, servers)
+	defer all.Close()
+	return subject.Diagnose(ctx, &why.Inspector{Replicas: all, Extensions: extensions})
 }
 
 func diagnoseIdentity(
@@ -92,15 +91,15 @@ func diagnoseIdentity(
 	if cluster != "" {
 		return why.Report{}, errors.New("--cluster applies to a pod; a SPIFFE ID is looked up in all clusters")
 	}
-	id, err := cli.FullID(ctx, subject, server.Path)
+	if err := client.CheckID(subject); err != nil {
+		return why.Report{}, err
+	}
+	all, err := client.FindReplicas(ctx, server.Path)
 	if err != nil {
 		return why.Report{}, err
 	}
-	address, err := server.Path(ctx)
-	if err != nil {
-		return why.Report{}, err
-	}
-	return why.RunIdentity(ctx, address, id, extensions)
+	defer all.Close()
+	return (&why.Inspector{Replicas: all, Extensions: extensions}).RunIdentity(ctx, subject)
 }
 
 func show(out io.Writer, format string, report why.Report) error {

@@ -5,6 +5,21 @@
 const REQUEST_TIMEOUT_MS = 20_000;
 const LOOKUP_TIMEOUT_MS = 70_000; // for a page that may search the logs
 const PULSE_MS = 10_000;
+const HOME_KEY = "home"; // in the local storage, which no other port of this host can read
+
+/**
+ * The values of the form's fields, by name. They outlast the page of an outage, which has no form.
+ * @type {Map<string, string>}
+ */
+const typed = new Map();
+
+/**
+ * Returns the fields that a user can change.
+ * @returns {NodeListOf<HTMLInputElement | HTMLSelectElement | HTMLTextAreaElement>}
+ */
+function fields() {
+  return document.querySelectorAll("input:not([type=hidden]), select, textarea");
+}
 
 /**
  * Makes a node equal to another, and keeps the descendants that did not change.
@@ -50,9 +65,15 @@ function show(page) {
   document.body.classList.toggle("disconnected", !page);
   document.getElementById("disconnected")?.toggleAttribute("hidden", Boolean(page));
   const focused = document.activeElement;
+  for (const field of fields()) typed.set(field.name, field.value);
   for (const region of document.querySelectorAll("[data-live]")) {
     const fresh = page?.getElementById(region.id);
     if (fresh) patch(region, fresh);
+  }
+  for (const field of fields()) {
+    const value = typed.get(field.name) ?? field.value;
+    if (field.value !== value) field.value = value;
+    if (!focused?.isConnected && focused?.getAttribute("name") === field.name) field.focus({ preventScroll: true });
   }
   if (focused instanceof HTMLAnchorElement && !focused.isConnected) {
     [...document.links].find((link) => link.href === focused.href)?.focus({ preventScroll: true });
@@ -83,27 +104,31 @@ function start(button) {
   button.hidden = false;
   document.addEventListener("visibilitychange", update);
   setInterval(update, Number(button.dataset.seconds) * 1000);
+  followHealth(() => paused, true);
 }
 
 /**
- * Updates the health in the masthead. It fetches the page itself only if other replicas answer than before.
+ * Follows the servers' health, and fetches the page itself if it may have become wrong.
+ * @param {() => boolean} active whether the page needs this now
+ * @param {boolean} frozen whether the page must stay as it is while the same replicas answer
  * @returns {void}
  */
-function followHealth() {
+function followHealth(active, frozen) {
   let loading = false;
   /** @returns {Promise<void>} */
   const update = async () => {
-    if (loading || document.hidden) return;
+    if (loading || document.hidden || !active()) return;
     loading = true;
     const pulse = await load("./pulse");
     const shown = document.getElementById("context");
     const fresh = pulse?.getElementById("context");
+    const keys = frozen || document.querySelector("[data-costly]") ? ["answering"] : ["answering", "population"];
     if (!shown || !fresh) {
       show(null);
-    } else if (fresh.dataset.answering === shown.dataset.answering && !document.body.matches(".disconnected")) {
-      patch(shown, fresh);
-    } else {
+    } else if (keys.some((key) => fresh.dataset[key] !== shown.dataset[key]) || document.body.matches(".disconnected")) {
       show(await load(location.href, LOOKUP_TIMEOUT_MS));
+    } else if (!frozen) {
+      patch(shown, fresh);
     }
     loading = false;
   };
@@ -111,6 +136,30 @@ function followHealth() {
   setInterval(update, PULSE_MS);
 }
 
+/**
+ * Remembers the address of the overview, or offers it on the page for a sign-in that has failed.
+ * @param {HTMLElement | null} offer the paragraph with the link, on that page
+ * @returns {void}
+ */
+function keepHome(offer) {
+  try {
+    const here = new URL(".", location.href).pathname;
+    const home = localStorage.getItem(HOME_KEY);
+    if (!offer) {
+      localStorage.setItem(HOME_KEY, here);
+    } else if (home === here) {
+      localStorage.removeItem(HOME_KEY); // that session has ended
+    } else if (home && /^\/\w+\/$/.test(home)) {
+      offer.querySelector("a")?.setAttribute("href", home);
+      offer.hidden = false;
+    }
+  } catch {
+    // The browser allows no storage.
+  }
+}
+
+const resume = document.getElementById("resume");
 const pause = document.getElementById("pause");
+keepHome(resume);
 if (pause) start(pause);
-else followHealth();
+else if (!resume) followHealth(() => true, false);

@@ -39,10 +39,13 @@ func (b *Browser) Get(page string) *httptest.ResponseRecorder {
 	return w
 }
 
+// lineBreaks matches the markup that only says where a line may break.
+var lineBreaks = regexp.MustCompile(`<wbr>|<span class="flag">(.*?)</span>`)
+
 // Read returns a page without its break opportunities. It fails the test if the page lacks one of the wanted texts.
 func (b *Browser) Read(page string, want ...string) string {
 	b.t.Helper()
-	body := strings.ReplaceAll(b.Get(page).Body.String(), "<wbr>", "")
+	body := lineBreaks.ReplaceAllString(b.Get(page).Body.String(), "$1")
 	for _, w := range want {
 		if !strings.Contains(body, w) {
 			b.t.Errorf("page %q lacks %q:\n%s", page, w, body)

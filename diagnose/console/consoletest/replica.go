@@ -50,6 +50,7 @@ type Replica struct {
 	Live           string // the names of the live replicas; empty for "a b c"
 	Problems       []*chanceryv1.GetStatusResponse_Problem
 	Refused        uint64 // in the last hour
+	NewDomain      string // of a migration that is in progress, or empty
 
 	called sync.Map // the full names of methods
 }
@@ -81,16 +82,20 @@ func (r *Replica) ViewerCalls(t *testing.T) (methods []string) {
 	for key := range r.called.Range {
 		method := key.(string)
 		methods = append(methods, method)
-		if role, _ := roles.RoleFor(method); role != roles.Viewer {
+		if role, _ := roles.RoleFor(method); role != roles.Viewer && role != roles.Scoped {
 			t.Errorf("the console calls %s, which needs the role %v", method, role)
 		}
 	}
 	return methods
 }
 
-// DescribeServer names the replica and its release.
+// DescribeServer names the replica, its release and the live replicas.
 func (r *Replica) DescribeServer(context.Context, *adminv1.DescribeServerRequest) (*adminv1.ServerDescription, error) {
-	return &adminv1.ServerDescription{Replica: r.Name, Release: "9.1.0"}, nil
+	d := &adminv1.ServerDescription{Replica: r.Name, Release: "9.1.0"}
+	for name := range strings.FieldsSeq(cmp.Or(r.Live, "a b c")) {
+		d.Replicas = append(d.Replicas, &adminv1.ListedReplica{Name: name})
+	}
+	return d, nil
 }
 
 // ListJWTKeys lists no keys.
@@ -98,9 +103,13 @@ func (*Replica) ListJWTKeys(context.Context, *adminv1.ListJWTKeysRequest) (*admi
 	return new(adminv1.JWTKeyList), nil
 }
 
-// ListTrust lists the trust domain example.org.
-func (*Replica) ListTrust(context.Context, *chanceryv1.ListTrustRequest) (*chanceryv1.ListTrustResponse, error) {
-	return &chanceryv1.ListTrustResponse{Domains: []*chanceryv1.TrustedDomain{{TrustDomain: "example.org"}}}, nil
+// ListTrust lists the trust domain example.org, and that of a migration.
+func (r *Replica) ListTrust(context.Context, *chanceryv1.ListTrustRequest) (*chanceryv1.ListTrustResponse, error) {
+	domains := []*chanceryv1.TrustedDomain{{TrustDomain: "example.org"}}
+	if r.NewDomain != "" {
+		domains = append(domains, &chanceryv1.TrustedDomain{TrustDomain: r.NewDomain})
+	}
+	return &chanceryv1.ListTrustResponse{Domains: domains}, nil
 }
 
 // GetFollowed says that no SPIRE deployment is followed.
@@ -114,8 +123,12 @@ func (r *Replica) GetStatus(context.Context, *chanceryv1.GetStatusRequest) (*cha
 	for name := range strings.FieldsSeq(cmp.Or(r.Live, "a b c")) {
 		replicas = append(replicas, &chanceryv1.Replica{Name: name})
 	}
+	var migration *chanceryv1.Rotation
+	if r.NewDomain != "" {
+		migration = &chanceryv1.Rotation{FromDomain: "example.org", ToDomain: r.NewDomain, Since: timestamppb.Now()}
+	}
 	return &chanceryv1.GetStatusResponse{Time: timestamppb.Now(), TrustDomain: "example.org", NotReady: r.NotReady,
-		Release: "9.1.0", Problems: r.Problems,
+		Release: "9.1.0", Problems: r.Problems, Rotation: migration,
 		Outcomes: []*chanceryv1.GetStatusResponse_Outcome{{Outcome: "DENIED", Hour: r.Refused}},
 		Policies: new(chanceryv1.GetStatusResponse_Policies),
 		Store:    &chanceryv1.GetStatusResponse_Store{Replica: r.Name, Driver: "b", Replicas: replicas}}, nil

@@ -138,6 +138,7 @@ func (s *Service) SurveyAgents(
 			out.Returning = s.describeAbsent(records.RecordedAgents())
 		}
 	}
+	out.Absent = append(out.Absent, s.describeRefused()...)
 	out.UnsyncedClusters = s.sample(connected)
 	out.Unreached = s.unreached()
 	listed := make(map[string]bool, len(connected))
@@ -201,6 +202,16 @@ func (s *Service) describeAbsent(agents []evidence.AbsentAgent) (all []*adminv1.
 		}
 		all = append(all, one)
 	}
+	return all
+}
+
+// describeRefused returns the agents that are refused as too old. A rejection tells them from other absent agents.
+func (s *Service) describeRefused() (all []*adminv1.SurveyedAgent) {
+	s.config.Agents.Refusals.Matching(func(a hub.Agent) bool {
+		key, name := s.identify(a)
+		all = append(all, &adminv1.SurveyedAgent{Key: key, Name: name, Rejection: hub.ReasonUnsupported})
+		return false
+	})
 	return all
 }
 
@@ -269,7 +280,7 @@ func (s *Service) needsSVID(cluster string, pod []byte, id trust.ID) bool {
 func (s *Service) identify(a hub.Agent) (key, name string) {
 	key = string(appendKey(make([]byte, 0, 128), a))
 	switch o := a.Origin; {
-	case a.IsMachine():
+	case o.Machine != "":
 		return key, key
 	case a.NodeMode && o.Node != "":
 		return key, s.nodeName(o.Cluster, o.Node)
@@ -283,7 +294,7 @@ func (s *Service) identify(a hub.Agent) (key, name string) {
 // the hash in hex, or else its identity and address.
 func appendKey(to []byte, a hub.Agent) []byte {
 	switch o := a.Origin; {
-	case a.IsMachine():
+	case o.Machine != "":
 		return append(append(to, "machine "...), o.Node...)
 	case a.NodeMode && o.Node != "":
 		return appendNodeKey(to, o.Cluster, o.Node)

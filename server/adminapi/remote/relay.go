@@ -28,6 +28,7 @@ import (
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/revocation"
 	"github.com/chancery-project/chancery/ca/statusrecord"
+	"github.com/chancery-project/chancery/health"
 	"github.com/chancery-project/chancery/internal/limits"
 	"github.com/chancery-project/chancery/internal/network"
 	"github.com/chancery-project/chancery/internal/notice"
@@ -43,7 +44,7 @@ import (
 //
 // Both sides require a server's certificate that the current bundle key has endorsed. The called replica runs the RPC
 // itself or refuses it, so a call makes one hop. Each call has its own connection. The only calls that are no admin's
-// are the one for the metric of workloads, and that of published.go.
+// are those of survey.go and published.go.
 
 // callerHeader has the access.Caller, as JSON.
 const callerHeader = "chancery-caller-bin"
@@ -56,7 +57,8 @@ type Relay struct {
 	Own           func() *trust.Identity // the server's certificate, or nil
 	Endorse       endorsement.Func
 	Revocations   func() *revocation.Set
-	Fleet         adminv1.FleetServer // answers the other replicas' SurveyWorkloads
+	Fleet         adminv1.FleetServer // answers the other replicas' Survey, together with State
+	State         func() (*health.State, error)
 	Sealer        *keys.Sealer
 	Told          func(version uint64) (lacks bool) // answers the other replicas' Tell
 }
@@ -120,26 +122,6 @@ func (r *Relay) outgoing(
 	return metadata.NewOutgoingContext(ctx, metadata.Pairs(
 		roles.RelayReplica, replica, roles.RelayMethod, method, callerHeader, string(encoded),
 		servercert.EndorsementHeader, string(r.Endorse(own.Leaf()))))
-}
-
-// ownSurvey is the method of a replica's own SurveyWorkloads. That is no admin's call, so it is not audited.
-const ownSurvey = "workloads"
-
-// SurveyWorkloads asks another replica for this one's metrics.
-func (r *Relay) SurveyWorkloads(ctx context.Context, replica string) (*adminv1.WorkloadSurvey, error) {
-	own := r.Own()
-	conn, err := r.dial(replica, own, r.verify)
-	if err != nil {
-		return nil, err
-	}
-	defer conn.Close()
-	ctx = r.outgoing(ctx, own, replica, ownSurvey, access.Caller{})
-	out := new(adminv1.WorkloadSurvey)
-	err = conn.Invoke(ctx, adminv1.Relay_Call_FullMethodName, new(adminv1.SurveyWorkloadsRequest), out)
-	if err != nil {
-		return nil, err
-	}
-	return out, nil
 }
 
 // dial returns a connection that uses the first of a replica's addresses at which a replica answers.
@@ -209,11 +191,7 @@ func (r *Relay) Desc(handlers *access.Relayed) *grpc.ServiceDesc {
 		case relayHeader(ctx, roles.RelayReplica) != own:
 			return status.Errorf(codes.FailedPrecondition, "replica %s answers at its address", own)
 		case relayHeader(ctx, roles.RelayMethod) == ownSurvey:
-			survey, err := r.Fleet.SurveyWorkloads(ctx, nil)
-			if err != nil {
-				return err
-			}
-			return stream.SendMsg(survey)
+			return r.serveSurvey(stream)
 		}
 		return handlers.Serve(caller, relayHeader(ctx, roles.RelayMethod), stream)
 	}

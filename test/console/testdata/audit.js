@@ -32,7 +32,7 @@ function brokenWords(element) {
   const range = document.createRange();
   for (const node of element.childNodes) {
     if (!(node instanceof Text)) continue;
-    for (const word of node.data.matchAll(/(?<![a-z0-9])[a-z0-9]{2,40}(?![a-z0-9])/gi)) {
+    for (const word of node.data.matchAll(/(?<!\S)--[a-z-]+|(?<![a-z0-9])[a-z0-9]{2,40}(?![a-z0-9])/gi)) {
       range.setStart(node, word.index);
       range.setEnd(node, word.index + word[0].length);
       const boxes = [...range.getClientRects()].filter((box) => box.width > 0);

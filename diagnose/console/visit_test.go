@@ -37,10 +37,11 @@ type fakeReplica struct {
 }
 
 func (r *fakeReplica) GetRotation(context.Context, *chanceryv1.GetRotationRequest) (*chanceryv1.RotationStatus, error) {
-	return &chanceryv1.RotationStatus{Former: []*chanceryv1.FormerUse{{Who: "<b>old</b>", Count: 2}},
+	past := &chanceryv1.Rotation{Overrides: []*chanceryv1.RotationOverride{{Gate: "skip machine vm1"}, {Gate: "skip machine vm2"}}}
+	return &chanceryv1.RotationStatus{Past: []*chanceryv1.Rotation{past}, Former: []*chanceryv1.FormerUse{{Who: "<b>old</b>", Count: 2}},
 		Rotation: &chanceryv1.Rotation{Id: "of-" + r.Name, FromDomain: "old", ToDomain: "new", Phase: "issue",
 			Paused: timestamppb.Now(), Trouble: "<b>failed</b>; see `chancery status`",
-			Overrides: []*chanceryv1.RotationOverride{{Because: "<b>late</b>\u202e"}},
+			Overrides: []*chanceryv1.RotationOverride{{Because: "<b>late</b>\u202e"}, {Gate: "skip machine vm1"}},
 			Gates: []*chanceryv1.Gate{
 				{Name: "consumers", Waits: []*chanceryv1.RotationWait{
 					{Gate: "consumers", Consumer: 1, Who: "pod a/b-1", Why: "<b>slow</b>"},
@@ -155,7 +156,7 @@ func TestReplicasAreMerged(t *testing.T) {
 
 	failing := &fakeReplica{Name: "c"}
 	get = browse(t, b.serve(t), failing.serve(t))
-	get("identities", "1–2 of 2", "Replica c did not answer: overloaded")
+	get("identities", "1–2 of 2", "replica c, which did not answer: overloaded")
 	get("refusals", "overloaded")
 }
 

@@ -36,6 +36,10 @@ var graces = map[string]time.Duration{
 
 	"pod.waiting": time.Minute,
 
+	// A request may wait for a new issuer's CRL, and cert-manager may be restarting or have a queue.
+	"secret.refused": 5 * time.Minute, // only for a request that is pending
+	"secret.overdue": 10 * time.Minute,
+
 	// These follow a rotation's wait for readers.
 	"program.failing":     time.Minute,
 	"program.stale-roots": time.Minute,
@@ -46,6 +50,7 @@ var graces = map[string]time.Duration{
 	"naming.failing":        time.Minute,
 	"policy.failing":        time.Minute,
 	"policy.unwritten":      time.Minute,
+	"secret.unwatched":      time.Minute,
 	"linkerd.unread":        time.Minute,
 	"parent.unfollowed":     time.Minute,
 }

@@ -161,6 +161,7 @@ type SurveyAgentsResponse struct {
 	Summary *AgentSummary `protobuf:"bytes,5,opt,name=summary,proto3" json:"summary,omitempty"`
 	// While something is revoked or tainted: the agents that are not connected to this replica, and whose workloads may
 	// hold valid SVIDs from it. Only key and name are set. The key of a pod is a prefix of its key in agents.
+	// The agents that this replica refuses as too old are always listed, and also have a rejection.
 	Absent []*SurveyedAgent `protobuf:"bytes,6,rep,name=absent,proto3" json:"absent,omitempty"`
 	// No agent has connected since this replica started, although it had agents before, or has lost track of them.
 	Unreached bool `protobuf:"varint,7,opt,name=unreached,proto3" json:"unreached,omitempty"`

@@ -1493,8 +1493,10 @@ type InspectedPod struct {
 	Ids []*PodID `protobuf:"bytes,16,rep,name=ids,proto3" json:"ids,omitempty"`
 	// What is wrong with its use of the CSI driver's volumes.
 	VolumeMistakes []string `protobuf:"bytes,17,rep,name=volume_mistakes,json=volumeMistakes,proto3" json:"volume_mistakes,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// The first of the names of its Services that its SVIDs do not get.
+	DeniedNames   []*DeniedName `protobuf:"bytes,18,rep,name=denied_names,json=deniedNames,proto3" json:"denied_names,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *InspectedPod) Reset() {
@@ -1646,6 +1648,67 @@ func (x *InspectedPod) GetVolumeMistakes() []string {
 	return nil
 }
 
+func (x *InspectedPod) GetDeniedNames() []*DeniedName {
+	if x != nil {
+		return x.DeniedNames
+	}
+	return nil
+}
+
+// DeniedName is a DNS name that a pod asks for.
+type DeniedName struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// A sentence that names it and the cause.
+	Detail        string `protobuf:"bytes,1,opt,name=detail,proto3" json:"detail,omitempty"`
+	Remedy        string `protobuf:"bytes,2,opt,name=remedy,proto3" json:"remedy,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DeniedName) Reset() {
+	*x = DeniedName{}
+	mi := &file_chancery_inspection_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DeniedName) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DeniedName) ProtoMessage() {}
+
+func (x *DeniedName) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_inspection_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DeniedName.ProtoReflect.Descriptor instead.
+func (*DeniedName) Descriptor() ([]byte, []int) {
+	return file_chancery_inspection_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *DeniedName) GetDetail() string {
+	if x != nil {
+		return x.Detail
+	}
+	return ""
+}
+
+func (x *DeniedName) GetRemedy() string {
+	if x != nil {
+		return x.Remedy
+	}
+	return ""
+}
+
 // PodID is the outcome of a ClusterSPIFFEID that selects a pod.
 type PodID struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
@@ -1661,7 +1724,7 @@ type PodID struct {
 
 func (x *PodID) Reset() {
 	*x = PodID{}
-	mi := &file_chancery_inspection_proto_msgTypes[15]
+	mi := &file_chancery_inspection_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1673,7 +1736,7 @@ func (x *PodID) String() string {
 func (*PodID) ProtoMessage() {}
 
 func (x *PodID) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_inspection_proto_msgTypes[15]
+	mi := &file_chancery_inspection_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1686,7 +1749,7 @@ func (x *PodID) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PodID.ProtoReflect.Descriptor instead.
 func (*PodID) Descriptor() ([]byte, []int) {
-	return file_chancery_inspection_proto_rawDescGZIP(), []int{15}
+	return file_chancery_inspection_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *PodID) GetObject() string {
@@ -1726,7 +1789,7 @@ type InspectedMachine struct {
 
 func (x *InspectedMachine) Reset() {
 	*x = InspectedMachine{}
-	mi := &file_chancery_inspection_proto_msgTypes[16]
+	mi := &file_chancery_inspection_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1738,7 +1801,7 @@ func (x *InspectedMachine) String() string {
 func (*InspectedMachine) ProtoMessage() {}
 
 func (x *InspectedMachine) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_inspection_proto_msgTypes[16]
+	mi := &file_chancery_inspection_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1751,7 +1814,7 @@ func (x *InspectedMachine) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InspectedMachine.ProtoReflect.Descriptor instead.
 func (*InspectedMachine) Descriptor() ([]byte, []int) {
-	return file_chancery_inspection_proto_rawDescGZIP(), []int{16}
+	return file_chancery_inspection_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *InspectedMachine) GetEnrolled() bool {
@@ -1793,7 +1856,7 @@ type InspectedAgent struct {
 
 func (x *InspectedAgent) Reset() {
 	*x = InspectedAgent{}
-	mi := &file_chancery_inspection_proto_msgTypes[17]
+	mi := &file_chancery_inspection_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1805,7 +1868,7 @@ func (x *InspectedAgent) String() string {
 func (*InspectedAgent) ProtoMessage() {}
 
 func (x *InspectedAgent) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_inspection_proto_msgTypes[17]
+	mi := &file_chancery_inspection_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1818,7 +1881,7 @@ func (x *InspectedAgent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InspectedAgent.ProtoReflect.Descriptor instead.
 func (*InspectedAgent) Descriptor() ([]byte, []int) {
-	return file_chancery_inspection_proto_rawDescGZIP(), []int{17}
+	return file_chancery_inspection_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *InspectedAgent) GetKind() string {
@@ -1938,7 +2001,7 @@ type InspectedClaim struct {
 
 func (x *InspectedClaim) Reset() {
 	*x = InspectedClaim{}
-	mi := &file_chancery_inspection_proto_msgTypes[18]
+	mi := &file_chancery_inspection_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1950,7 +2013,7 @@ func (x *InspectedClaim) String() string {
 func (*InspectedClaim) ProtoMessage() {}
 
 func (x *InspectedClaim) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_inspection_proto_msgTypes[18]
+	mi := &file_chancery_inspection_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1963,7 +2026,7 @@ func (x *InspectedClaim) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InspectedClaim.ProtoReflect.Descriptor instead.
 func (*InspectedClaim) Descriptor() ([]byte, []int) {
-	return file_chancery_inspection_proto_rawDescGZIP(), []int{18}
+	return file_chancery_inspection_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *InspectedClaim) GetId() string {
@@ -2009,7 +2072,7 @@ type InspectedCertificate struct {
 
 func (x *InspectedCertificate) Reset() {
 	*x = InspectedCertificate{}
-	mi := &file_chancery_inspection_proto_msgTypes[19]
+	mi := &file_chancery_inspection_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2021,7 +2084,7 @@ func (x *InspectedCertificate) String() string {
 func (*InspectedCertificate) ProtoMessage() {}
 
 func (x *InspectedCertificate) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_inspection_proto_msgTypes[19]
+	mi := &file_chancery_inspection_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2034,7 +2097,7 @@ func (x *InspectedCertificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InspectedCertificate.ProtoReflect.Descriptor instead.
 func (*InspectedCertificate) Descriptor() ([]byte, []int) {
-	return file_chancery_inspection_proto_rawDescGZIP(), []int{19}
+	return file_chancery_inspection_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *InspectedCertificate) GetSpiffeId() string {
@@ -2126,7 +2189,7 @@ type AgentReport struct {
 
 func (x *AgentReport) Reset() {
 	*x = AgentReport{}
-	mi := &file_chancery_inspection_proto_msgTypes[20]
+	mi := &file_chancery_inspection_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2138,7 +2201,7 @@ func (x *AgentReport) String() string {
 func (*AgentReport) ProtoMessage() {}
 
 func (x *AgentReport) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_inspection_proto_msgTypes[20]
+	mi := &file_chancery_inspection_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2151,7 +2214,7 @@ func (x *AgentReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AgentReport.ProtoReflect.Descriptor instead.
 func (*AgentReport) Descriptor() ([]byte, []int) {
-	return file_chancery_inspection_proto_rawDescGZIP(), []int{20}
+	return file_chancery_inspection_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *AgentReport) GetIdentities() []*AgentIdentity {
@@ -2225,7 +2288,7 @@ type AgentIdentity struct {
 
 func (x *AgentIdentity) Reset() {
 	*x = AgentIdentity{}
-	mi := &file_chancery_inspection_proto_msgTypes[21]
+	mi := &file_chancery_inspection_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2237,7 +2300,7 @@ func (x *AgentIdentity) String() string {
 func (*AgentIdentity) ProtoMessage() {}
 
 func (x *AgentIdentity) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_inspection_proto_msgTypes[21]
+	mi := &file_chancery_inspection_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2250,7 +2313,7 @@ func (x *AgentIdentity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AgentIdentity.ProtoReflect.Descriptor instead.
 func (*AgentIdentity) Descriptor() ([]byte, []int) {
-	return file_chancery_inspection_proto_rawDescGZIP(), []int{21}
+	return file_chancery_inspection_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *AgentIdentity) GetName() string {
@@ -2303,7 +2366,7 @@ type AgentConsumer struct {
 
 func (x *AgentConsumer) Reset() {
 	*x = AgentConsumer{}
-	mi := &file_chancery_inspection_proto_msgTypes[22]
+	mi := &file_chancery_inspection_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2315,7 +2378,7 @@ func (x *AgentConsumer) String() string {
 func (*AgentConsumer) ProtoMessage() {}
 
 func (x *AgentConsumer) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_inspection_proto_msgTypes[22]
+	mi := &file_chancery_inspection_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2328,7 +2391,7 @@ func (x *AgentConsumer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AgentConsumer.ProtoReflect.Descriptor instead.
 func (*AgentConsumer) Descriptor() ([]byte, []int) {
-	return file_chancery_inspection_proto_rawDescGZIP(), []int{22}
+	return file_chancery_inspection_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *AgentConsumer) GetName() string {
@@ -2399,7 +2462,7 @@ type ProxyRejection struct {
 
 func (x *ProxyRejection) Reset() {
 	*x = ProxyRejection{}
-	mi := &file_chancery_inspection_proto_msgTypes[23]
+	mi := &file_chancery_inspection_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2411,7 +2474,7 @@ func (x *ProxyRejection) String() string {
 func (*ProxyRejection) ProtoMessage() {}
 
 func (x *ProxyRejection) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_inspection_proto_msgTypes[23]
+	mi := &file_chancery_inspection_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2424,7 +2487,7 @@ func (x *ProxyRejection) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProxyRejection.ProtoReflect.Descriptor instead.
 func (*ProxyRejection) Descriptor() ([]byte, []int) {
-	return file_chancery_inspection_proto_rawDescGZIP(), []int{23}
+	return file_chancery_inspection_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ProxyRejection) GetResource() string {
@@ -2464,7 +2527,7 @@ type AgentPolicies struct {
 
 func (x *AgentPolicies) Reset() {
 	*x = AgentPolicies{}
-	mi := &file_chancery_inspection_proto_msgTypes[24]
+	mi := &file_chancery_inspection_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2476,7 +2539,7 @@ func (x *AgentPolicies) String() string {
 func (*AgentPolicies) ProtoMessage() {}
 
 func (x *AgentPolicies) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_inspection_proto_msgTypes[24]
+	mi := &file_chancery_inspection_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2489,7 +2552,7 @@ func (x *AgentPolicies) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AgentPolicies.ProtoReflect.Descriptor instead.
 func (*AgentPolicies) Descriptor() ([]byte, []int) {
-	return file_chancery_inspection_proto_rawDescGZIP(), []int{24}
+	return file_chancery_inspection_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *AgentPolicies) GetKnown() bool {
@@ -2547,7 +2610,7 @@ type ListLaggingResponse_Assurance struct {
 
 func (x *ListLaggingResponse_Assurance) Reset() {
 	*x = ListLaggingResponse_Assurance{}
-	mi := &file_chancery_inspection_proto_msgTypes[25]
+	mi := &file_chancery_inspection_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2559,7 +2622,7 @@ func (x *ListLaggingResponse_Assurance) String() string {
 func (*ListLaggingResponse_Assurance) ProtoMessage() {}
 
 func (x *ListLaggingResponse_Assurance) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_inspection_proto_msgTypes[25]
+	mi := &file_chancery_inspection_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2608,7 +2671,7 @@ type ListLaggingResponse_RootUse struct {
 
 func (x *ListLaggingResponse_RootUse) Reset() {
 	*x = ListLaggingResponse_RootUse{}
-	mi := &file_chancery_inspection_proto_msgTypes[26]
+	mi := &file_chancery_inspection_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2620,7 +2683,7 @@ func (x *ListLaggingResponse_RootUse) String() string {
 func (*ListLaggingResponse_RootUse) ProtoMessage() {}
 
 func (x *ListLaggingResponse_RootUse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_inspection_proto_msgTypes[26]
+	mi := &file_chancery_inspection_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2808,7 +2871,7 @@ const file_chancery_inspection_proto_rawDesc = "" +
 	"\amembers\x18\x13 \x03(\v2\x13.chancery.v1.MemberR\amembers\x12!\n" +
 	"\tworkloads\x18\x14 \x01(\fH\x00R\tworkloads\x88\x01\x01B\f\n" +
 	"\n" +
-	"_workloads\"\x96\x04\n" +
+	"_workloads\"\xd2\x04\n" +
 	"\fInspectedPod\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x18\n" +
 	"\awatched\x18\x02 \x01(\bR\awatched\x12\x1f\n" +
@@ -2829,7 +2892,12 @@ const file_chancery_inspection_proto_rawDesc = "" +
 	"nodeAgents\x12&\n" +
 	"\x0fnode_agent_pods\x18\x0f \x03(\tR\rnodeAgentPods\x12$\n" +
 	"\x03ids\x18\x10 \x03(\v2\x12.chancery.v1.PodIDR\x03ids\x12'\n" +
-	"\x0fvolume_mistakes\x18\x11 \x03(\tR\x0evolumeMistakes\"l\n" +
+	"\x0fvolume_mistakes\x18\x11 \x03(\tR\x0evolumeMistakes\x12:\n" +
+	"\fdenied_names\x18\x12 \x03(\v2\x17.chancery.v1.DeniedNameR\vdeniedNames\"<\n" +
+	"\n" +
+	"DeniedName\x12\x16\n" +
+	"\x06detail\x18\x01 \x01(\tR\x06detail\x12\x16\n" +
+	"\x06remedy\x18\x02 \x01(\tR\x06remedy\"l\n" +
 	"\x05PodID\x12\x16\n" +
 	"\x06object\x18\x01 \x01(\tR\x06object\x12\x1b\n" +
 	"\tspiffe_id\x18\x02 \x01(\tR\bspiffeId\x12\x14\n" +
@@ -2932,7 +3000,7 @@ func file_chancery_inspection_proto_rawDescGZIP() []byte {
 	return file_chancery_inspection_proto_rawDescData
 }
 
-var file_chancery_inspection_proto_msgTypes = make([]protoimpl.MessageInfo, 27)
+var file_chancery_inspection_proto_msgTypes = make([]protoimpl.MessageInfo, 28)
 var file_chancery_inspection_proto_goTypes = []any{
 	(*ListIdentitiesRequest)(nil),         // 0: chancery.v1.ListIdentitiesRequest
 	(*IdentityQuery)(nil),                 // 1: chancery.v1.IdentityQuery
@@ -2949,77 +3017,79 @@ var file_chancery_inspection_proto_goTypes = []any{
 	(*Member)(nil),                        // 12: chancery.v1.Member
 	(*InspectWorkloadResponse)(nil),       // 13: chancery.v1.InspectWorkloadResponse
 	(*InspectedPod)(nil),                  // 14: chancery.v1.InspectedPod
-	(*PodID)(nil),                         // 15: chancery.v1.PodID
-	(*InspectedMachine)(nil),              // 16: chancery.v1.InspectedMachine
-	(*InspectedAgent)(nil),                // 17: chancery.v1.InspectedAgent
-	(*InspectedClaim)(nil),                // 18: chancery.v1.InspectedClaim
-	(*InspectedCertificate)(nil),          // 19: chancery.v1.InspectedCertificate
-	(*AgentReport)(nil),                   // 20: chancery.v1.AgentReport
-	(*AgentIdentity)(nil),                 // 21: chancery.v1.AgentIdentity
-	(*AgentConsumer)(nil),                 // 22: chancery.v1.AgentConsumer
-	(*ProxyRejection)(nil),                // 23: chancery.v1.ProxyRejection
-	(*AgentPolicies)(nil),                 // 24: chancery.v1.AgentPolicies
-	(*ListLaggingResponse_Assurance)(nil), // 25: chancery.v1.ListLaggingResponse.Assurance
-	(*ListLaggingResponse_RootUse)(nil),   // 26: chancery.v1.ListLaggingResponse.RootUse
-	(*timestamppb.Timestamp)(nil),         // 27: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),           // 28: google.protobuf.Duration
+	(*DeniedName)(nil),                    // 15: chancery.v1.DeniedName
+	(*PodID)(nil),                         // 16: chancery.v1.PodID
+	(*InspectedMachine)(nil),              // 17: chancery.v1.InspectedMachine
+	(*InspectedAgent)(nil),                // 18: chancery.v1.InspectedAgent
+	(*InspectedClaim)(nil),                // 19: chancery.v1.InspectedClaim
+	(*InspectedCertificate)(nil),          // 20: chancery.v1.InspectedCertificate
+	(*AgentReport)(nil),                   // 21: chancery.v1.AgentReport
+	(*AgentIdentity)(nil),                 // 22: chancery.v1.AgentIdentity
+	(*AgentConsumer)(nil),                 // 23: chancery.v1.AgentConsumer
+	(*ProxyRejection)(nil),                // 24: chancery.v1.ProxyRejection
+	(*AgentPolicies)(nil),                 // 25: chancery.v1.AgentPolicies
+	(*ListLaggingResponse_Assurance)(nil), // 26: chancery.v1.ListLaggingResponse.Assurance
+	(*ListLaggingResponse_RootUse)(nil),   // 27: chancery.v1.ListLaggingResponse.RootUse
+	(*timestamppb.Timestamp)(nil),         // 28: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),           // 29: google.protobuf.Duration
 }
 var file_chancery_inspection_proto_depIdxs = []int32{
 	1,  // 0: chancery.v1.ListIdentitiesRequest.query:type_name -> chancery.v1.IdentityQuery
 	4,  // 1: chancery.v1.IdentityQuery.cursor:type_name -> chancery.v1.IdentityInUse
-	27, // 2: chancery.v1.ListIdentitiesResponse.time:type_name -> google.protobuf.Timestamp
+	28, // 2: chancery.v1.ListIdentitiesResponse.time:type_name -> google.protobuf.Timestamp
 	4,  // 3: chancery.v1.ListIdentitiesResponse.identities:type_name -> chancery.v1.IdentityInUse
 	2,  // 4: chancery.v1.ListIdentitiesResponse.counts:type_name -> chancery.v1.IdentityCounts
-	27, // 5: chancery.v1.IdentityInUse.not_after:type_name -> google.protobuf.Timestamp
-	27, // 6: chancery.v1.ListRefusalsResponse.since:type_name -> google.protobuf.Timestamp
+	28, // 5: chancery.v1.IdentityInUse.not_after:type_name -> google.protobuf.Timestamp
+	28, // 6: chancery.v1.ListRefusalsResponse.since:type_name -> google.protobuf.Timestamp
 	7,  // 7: chancery.v1.ListRefusalsResponse.refusals:type_name -> chancery.v1.RecentRefusal
-	27, // 8: chancery.v1.RecentRefusal.first:type_name -> google.protobuf.Timestamp
-	27, // 9: chancery.v1.RecentRefusal.last:type_name -> google.protobuf.Timestamp
+	28, // 8: chancery.v1.RecentRefusal.first:type_name -> google.protobuf.Timestamp
+	28, // 9: chancery.v1.RecentRefusal.last:type_name -> google.protobuf.Timestamp
 	10, // 10: chancery.v1.ListLaggingResponse.laggards:type_name -> chancery.v1.Laggard
-	25, // 11: chancery.v1.ListLaggingResponse.assurance:type_name -> chancery.v1.ListLaggingResponse.Assurance
+	26, // 11: chancery.v1.ListLaggingResponse.assurance:type_name -> chancery.v1.ListLaggingResponse.Assurance
 	10, // 12: chancery.v1.ListLaggingResponse.later:type_name -> chancery.v1.Laggard
 	10, // 13: chancery.v1.ListLaggingResponse.one_domain:type_name -> chancery.v1.Laggard
-	27, // 14: chancery.v1.Laggard.until:type_name -> google.protobuf.Timestamp
-	27, // 15: chancery.v1.Laggard.renewals:type_name -> google.protobuf.Timestamp
-	28, // 16: chancery.v1.Laggard.interval:type_name -> google.protobuf.Duration
-	27, // 17: chancery.v1.InspectWorkloadResponse.time:type_name -> google.protobuf.Timestamp
+	28, // 14: chancery.v1.Laggard.until:type_name -> google.protobuf.Timestamp
+	28, // 15: chancery.v1.Laggard.renewals:type_name -> google.protobuf.Timestamp
+	29, // 16: chancery.v1.Laggard.interval:type_name -> google.protobuf.Duration
+	28, // 17: chancery.v1.InspectWorkloadResponse.time:type_name -> google.protobuf.Timestamp
 	14, // 18: chancery.v1.InspectWorkloadResponse.pod:type_name -> chancery.v1.InspectedPod
-	16, // 19: chancery.v1.InspectWorkloadResponse.machine:type_name -> chancery.v1.InspectedMachine
-	17, // 20: chancery.v1.InspectWorkloadResponse.agents:type_name -> chancery.v1.InspectedAgent
-	19, // 21: chancery.v1.InspectWorkloadResponse.issued:type_name -> chancery.v1.InspectedCertificate
+	17, // 19: chancery.v1.InspectWorkloadResponse.machine:type_name -> chancery.v1.InspectedMachine
+	18, // 20: chancery.v1.InspectWorkloadResponse.agents:type_name -> chancery.v1.InspectedAgent
+	20, // 21: chancery.v1.InspectWorkloadResponse.issued:type_name -> chancery.v1.InspectedCertificate
 	7,  // 22: chancery.v1.InspectWorkloadResponse.refusals:type_name -> chancery.v1.RecentRefusal
 	12, // 23: chancery.v1.InspectWorkloadResponse.members:type_name -> chancery.v1.Member
-	15, // 24: chancery.v1.InspectedPod.ids:type_name -> chancery.v1.PodID
-	20, // 25: chancery.v1.InspectedAgent.report:type_name -> chancery.v1.AgentReport
-	19, // 26: chancery.v1.InspectedAgent.served:type_name -> chancery.v1.InspectedCertificate
-	18, // 27: chancery.v1.InspectedAgent.claims:type_name -> chancery.v1.InspectedClaim
-	27, // 28: chancery.v1.InspectedClaim.hurts:type_name -> google.protobuf.Timestamp
-	27, // 29: chancery.v1.InspectedCertificate.not_after:type_name -> google.protobuf.Timestamp
-	27, // 30: chancery.v1.InspectedCertificate.issued:type_name -> google.protobuf.Timestamp
-	21, // 31: chancery.v1.AgentReport.identities:type_name -> chancery.v1.AgentIdentity
-	22, // 32: chancery.v1.AgentReport.consumers:type_name -> chancery.v1.AgentConsumer
-	24, // 33: chancery.v1.AgentReport.policies:type_name -> chancery.v1.AgentPolicies
-	7,  // 34: chancery.v1.AgentReport.refusals:type_name -> chancery.v1.RecentRefusal
-	27, // 35: chancery.v1.AgentReport.time:type_name -> google.protobuf.Timestamp
-	21, // 36: chancery.v1.AgentReport.registered:type_name -> chancery.v1.AgentIdentity
-	19, // 37: chancery.v1.AgentIdentity.svid:type_name -> chancery.v1.InspectedCertificate
-	19, // 38: chancery.v1.AgentConsumer.svids:type_name -> chancery.v1.InspectedCertificate
-	23, // 39: chancery.v1.AgentConsumer.rejections:type_name -> chancery.v1.ProxyRejection
-	23, // 40: chancery.v1.AgentPolicies.rejections:type_name -> chancery.v1.ProxyRejection
-	26, // 41: chancery.v1.ListLaggingResponse.Assurance.root_use:type_name -> chancery.v1.ListLaggingResponse.RootUse
-	0,  // 42: chancery.v1.Inspection.ListIdentities:input_type -> chancery.v1.ListIdentitiesRequest
-	5,  // 43: chancery.v1.Inspection.ListRefusals:input_type -> chancery.v1.ListRefusalsRequest
-	8,  // 44: chancery.v1.Inspection.ListLagging:input_type -> chancery.v1.ListLaggingRequest
-	11, // 45: chancery.v1.Inspection.InspectWorkload:input_type -> chancery.v1.InspectWorkloadRequest
-	3,  // 46: chancery.v1.Inspection.ListIdentities:output_type -> chancery.v1.ListIdentitiesResponse
-	6,  // 47: chancery.v1.Inspection.ListRefusals:output_type -> chancery.v1.ListRefusalsResponse
-	9,  // 48: chancery.v1.Inspection.ListLagging:output_type -> chancery.v1.ListLaggingResponse
-	13, // 49: chancery.v1.Inspection.InspectWorkload:output_type -> chancery.v1.InspectWorkloadResponse
-	46, // [46:50] is the sub-list for method output_type
-	42, // [42:46] is the sub-list for method input_type
-	42, // [42:42] is the sub-list for extension type_name
-	42, // [42:42] is the sub-list for extension extendee
-	0,  // [0:42] is the sub-list for field type_name
+	16, // 24: chancery.v1.InspectedPod.ids:type_name -> chancery.v1.PodID
+	15, // 25: chancery.v1.InspectedPod.denied_names:type_name -> chancery.v1.DeniedName
+	21, // 26: chancery.v1.InspectedAgent.report:type_name -> chancery.v1.AgentReport
+	20, // 27: chancery.v1.InspectedAgent.served:type_name -> chancery.v1.InspectedCertificate
+	19, // 28: chancery.v1.InspectedAgent.claims:type_name -> chancery.v1.InspectedClaim
+	28, // 29: chancery.v1.InspectedClaim.hurts:type_name -> google.protobuf.Timestamp
+	28, // 30: chancery.v1.InspectedCertificate.not_after:type_name -> google.protobuf.Timestamp
+	28, // 31: chancery.v1.InspectedCertificate.issued:type_name -> google.protobuf.Timestamp
+	22, // 32: chancery.v1.AgentReport.identities:type_name -> chancery.v1.AgentIdentity
+	23, // 33: chancery.v1.AgentReport.consumers:type_name -> chancery.v1.AgentConsumer
+	25, // 34: chancery.v1.AgentReport.policies:type_name -> chancery.v1.AgentPolicies
+	7,  // 35: chancery.v1.AgentReport.refusals:type_name -> chancery.v1.RecentRefusal
+	28, // 36: chancery.v1.AgentReport.time:type_name -> google.protobuf.Timestamp
+	22, // 37: chancery.v1.AgentReport.registered:type_name -> chancery.v1.AgentIdentity
+	20, // 38: chancery.v1.AgentIdentity.svid:type_name -> chancery.v1.InspectedCertificate
+	20, // 39: chancery.v1.AgentConsumer.svids:type_name -> chancery.v1.InspectedCertificate
+	24, // 40: chancery.v1.AgentConsumer.rejections:type_name -> chancery.v1.ProxyRejection
+	24, // 41: chancery.v1.AgentPolicies.rejections:type_name -> chancery.v1.ProxyRejection
+	27, // 42: chancery.v1.ListLaggingResponse.Assurance.root_use:type_name -> chancery.v1.ListLaggingResponse.RootUse
+	0,  // 43: chancery.v1.Inspection.ListIdentities:input_type -> chancery.v1.ListIdentitiesRequest
+	5,  // 44: chancery.v1.Inspection.ListRefusals:input_type -> chancery.v1.ListRefusalsRequest
+	8,  // 45: chancery.v1.Inspection.ListLagging:input_type -> chancery.v1.ListLaggingRequest
+	11, // 46: chancery.v1.Inspection.InspectWorkload:input_type -> chancery.v1.InspectWorkloadRequest
+	3,  // 47: chancery.v1.Inspection.ListIdentities:output_type -> chancery.v1.ListIdentitiesResponse
+	6,  // 48: chancery.v1.Inspection.ListRefusals:output_type -> chancery.v1.ListRefusalsResponse
+	9,  // 49: chancery.v1.Inspection.ListLagging:output_type -> chancery.v1.ListLaggingResponse
+	13, // 50: chancery.v1.Inspection.InspectWorkload:output_type -> chancery.v1.InspectWorkloadResponse
+	47, // [47:51] is the sub-list for method output_type
+	43, // [43:47] is the sub-list for method input_type
+	43, // [43:43] is the sub-list for extension type_name
+	43, // [43:43] is the sub-list for extension extendee
+	0,  // [0:43] is the sub-list for field type_name
 }
 
 func init() { file_chancery_inspection_proto_init() }
@@ -3034,7 +3104,7 @@ func file_chancery_inspection_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_chancery_inspection_proto_rawDesc), len(file_chancery_inspection_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   27,
+			NumMessages:   28,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

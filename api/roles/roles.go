@@ -92,6 +92,10 @@ var roles = map[string]Role{
 
 	"Sealing/ResealState": Admin,
 
+	"Secrets/SurveySecrets":      Viewer,
+	"Secrets/InspectCertificate": Viewer,
+	"Secrets/GetRootHistory":     Viewer,
+
 	"SPIRE/GetFollowed":  Viewer,
 	"SPIRE/ComparePods":  Viewer,
 	"SPIRE/FollowBundle": Admin,

@@ -36,13 +36,13 @@ var (
 	// fileFlags lists the flags whose value is a file. A flag that means something else in other commands is listed
 	// with its command.
 	fileFlags = []string{
-		"admin", "admin-credentials", "bootstrap", "capture-socket", "cert", "certificate", "checkpoint", "csr", "file",
+		"admin", "admin-credentials", "bootstrap", "capture-socket", "cert", "checkpoint", "csr", "file",
 		"https-cert-dir", "issuer", "join-file", "jwks", "jwt", "key", "kubeconfig", "kuma-config", "linkerd-config",
 		"new-root", "oidc-token-file", "out", "password-file", "pid-file", "policies", "replace", "save", "sealing-key",
 		"server-roots", "socket", "spire-socket", "state-dir", "ticket", "token-file", "tpm-certificate", "tpm-device",
 		"values", "via-agent", "web-roots",
-		"authority init --root", "backup --output", "bootstrap init --root", "policy simulate --access-log",
-		"proxy bootstrap --envoy-admin", "state export --output", "state move --from",
+		"authority init --root", "backup --output", "bootstrap init --root", "join --certificate",
+		"policy simulate --access-log", "proxy bootstrap --envoy-admin", "state export --output", "state move --from",
 	}
 
 	// argumentNames lists the commands whose argument is a name that the server has.
@@ -111,7 +111,7 @@ func addCompletions(cmd *cobra.Command) {
 		cmd.ValidArgs = []string{
 			phases.GateReplicas, phases.GateConsumers, phases.GateReaders, phases.GateStragglers, phases.GateIssuers,
 			phases.GateRestarts, phases.GateSPIRE, phases.GateSiblings, phases.GateVerifiers, phases.GateParent,
-			phases.GateChain, phases.GateTokens,
+			phases.GateChain, phases.GateTokens, phases.GateSecrets,
 		}
 	}
 }

@@ -124,6 +124,7 @@ func TestCompletionOffersFilesOnlyForFiles(t *testing.T) {
 	}
 	for line, want := range map[string]bool{
 		"rotate skip --because": false, "join-token create --ttl": false, "proxy bootstrap --ready": false,
+		"rotate skip --certificate": false, "join --certificate": true,
 		"authority csr --root": false, "authority init --root": true, "backup -o": true, "policy check -f": true,
 	} {
 		if got := offersFiles(line); got != want {

@@ -74,7 +74,8 @@ func TestEveryReportHasJSONOutput(t *testing.T) {
 }
 
 func TestValueCompletion(t *testing.T) {
-	const gates = "replicas consumers readers stragglers issuers restarts spire siblings verifiers parent chain tokens :4"
+	const gates = "replicas consumers readers stragglers issuers restarts spire siblings verifiers parent chain " +
+		"tokens secrets :4"
 	const reasons = "keyCompromise affiliationChanged superseded cessationOfOperation privilegeWithdrawn :4"
 	for line, want := range map[string]string{ // directives: 0 any file, 4 no files, 8 by extension, 16 directories
 		"status -o":               "json text :4",

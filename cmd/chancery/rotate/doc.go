@@ -42,6 +42,7 @@
 //   - `readers` in distribute: lagging readers reject certificates of the new root or issuer.
 //   - `stragglers` in distribute: consumers known only to a dead server may reject certificates of the new root or
 //     issuer.
+//   - `secrets` in distribute: the readers of lagging Secrets and caBundles reject certificates of the new root.
 //   - `issuers` in distribute: workloads of downstream servers reject certificates under the new root until they trust
 //     it.
 //   - `parent` in distribute: other clusters may reject this cluster's certificates under the new root.
@@ -61,6 +62,7 @@
 //   - `restarts` in reissue: Linkerd proxies without the new root cannot renew, and reject peers under it.
 //   - `readers` in reissue: programs that have not read their new files present certificates that all peers reject.
 //   - `stragglers` in reissue: consumers known only to a dead server may present certificates that all peers reject.
+//   - `secrets` in reissue: lagging Secrets have certificates that all peers reject.
 //   - `issuers` in reissue: all peers reject the certificates of downstream servers until those have a new issuer.
 //   - `parent` in reissue: this cluster rejects the certificates that other clusters still have under the old root.
 //   - `siblings` in reissue: this CA's workloads reject the certificates that siblings have under the old root.
@@ -73,6 +75,7 @@
 //     are no longer reported.
 //   - `stragglers` in retire: some consumers keep trusting the old root; clients that cannot renew stay locked out, and
 //     are no longer reported.
+//   - `secrets` in retire: the readers of lagging Secrets keep trusting the old root until those are renewed.
 //   - `issuers` in retire: lagging downstream servers keep trusting the old root until they catch up.
 //   - `restarts` in retire: Linkerd proxies keep trusting the old root until their pods restart.
 //

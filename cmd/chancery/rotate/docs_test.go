@@ -49,7 +49,7 @@ func TestD3GatesAreDocumented(t *testing.T) {
 	gates := []string{
 		phases.GateSuccessor, phases.GateReplicas, phases.GateConsumers, phases.GateReaders, phases.GateStragglers,
 		phases.GateWait, phases.GateFiles, phases.GateIssuers, phases.GateRestarts, phases.GateSPIRE,
-		phases.GateVerifiers, phases.GateSiblings,
+		phases.GateVerifiers, phases.GateSiblings, phases.GateSecrets,
 	}
 	overridable := 0
 	for _, g := range gates {

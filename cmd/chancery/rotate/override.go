@@ -32,7 +32,7 @@ func OverrideCommand(c *Caller) *cobra.Command {
 			return cli.OneArg(cmd, args)
 		},
 		Long: "Passes a gate of the current phase: replicas, restarts, consumers, readers, stragglers, issuers,\n" +
-			"spire or verifiers, as `chancery " + c.name + " status` shows them. Lagging consumers may reject\n" +
+			"secrets, spire or verifiers, as `chancery " + c.name + " status` shows them. Lagging consumers may reject\n" +
 			"peers, or be rejected. It applies to this phase only, and is recorded with its reason in the\n" +
 			"audit log and the authority document.\n" +
 			"With --dry-run it names who would break, for GATE or for every waiting gate, and changes nothing.",

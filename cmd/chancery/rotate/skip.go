@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -13,6 +14,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document/wait"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/rotate/forecast"
+	"github.com/chancery-project/chancery/rotate/phases"
 	"github.com/chancery-project/chancery/server/adminapi"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -23,8 +25,9 @@ func (c *Caller) SkipCommand() *cobra.Command {
 	var exited bool
 	var identity string
 	cmd := &cobra.Command{
-		Use:   "skip --consumer ID|--id ID|--node NAME|--machine NAME|--exited --because TEXT -c FILE|--admin ADDRESS",
-		Short: "Stop waiting for some consumers, a node or a machine", Args: cli.NoArgs,
+		Use: "skip --consumer ID|--id ID|--node NAME|--machine NAME|--certificate NAME|--exited --because TEXT " +
+			"-c FILE|--admin ADDRESS",
+		Short: "Stop waiting for some consumers, a node, a machine or a Secret", Args: cli.NoArgs,
 		Long: "Stops the wait for the named consumers in all remaining phases. The gates keep protecting all others.\n" +
 			"A skipped consumer " + wait.SkipRisk + ".\n" +
 			"`chancery " + c.name + " status` prints this command for each consumer. The audit log records it.",
@@ -33,7 +36,7 @@ func (c *Caller) SkipCommand() *cobra.Command {
 			if exited {
 				all = append(all, wait.Exited)
 			}
-			for _, flag := range []string{"consumer", "node", "machine"} {
+			for _, flag := range []string{"consumer", "node", "machine", "certificate"} {
 				if name, _ := cmd.Flags().GetString(flag); name != "" {
 					all = append(all, wait.Skip(flag+" "+name))
 				}
@@ -46,7 +49,8 @@ func (c *Caller) SkipCommand() *cobra.Command {
 			}
 			err := adminapi.CheckBecause(t.because)
 			if len(all) != 1 {
-				err = errors.New("specify one of --consumer ID, --id ID, --node NAME, --machine NAME and --exited")
+				err = errors.New("specify one of --consumer ID, --id ID, --node NAME, --machine NAME, --certificate NAME " +
+					"and --exited")
 			}
 			if identity != "" && !wait.Identity(identity).Valid() {
 				err = fmt.Errorf("--id %.100q is neither a SPIFFE ID nor a path such as /job", identity)
@@ -69,6 +73,8 @@ func (c *Caller) SkipCommand() *cobra.Command {
 		"the disconnected consumers of this SPIFFE ID or path, and those that disconnect later")
 	cmd.Flags().String("node", "", "everything on this Kubernetes node: NAME, or CLUSTER/NAME")
 	cmd.Flags().String("machine", "", "everything on this machine")
+	cmd.Flags().String("certificate", "",
+		"the Secret of this cert-manager Certificate: NAMESPACE/NAME, or NAMESPACE for all in it")
 	cmd.Flags().BoolVar(&exited, "exited", false, "the programs that have exited, and those that exit later")
 	cmd.Flags().StringVar(&t.because, "because", "", "the reason, for the audit log")
 	c.Add(cmd, "text or json")
@@ -92,7 +98,9 @@ func (c *Caller) previewSkip(ctx context.Context, skip wait.Skip) (notes []strin
 		}
 	}
 	for _, w := range s.Rotation.Waits {
-		if w.Row == nil && wait.Consumer(w.Consumer) == skip {
+		// The wait for a Secret has its skip as its subject.
+		ofSecret := w.Gate == phases.GateSecrets && (w.Who == string(skip) || strings.HasPrefix(w.Who, string(skip)+"/"))
+		if ofSecret || (w.Row == nil && wait.Consumer(w.Consumer) == skip) {
 			names = append(names, w.Who)
 		}
 	}

@@ -25,22 +25,28 @@ import (
 const findingID = `<div class="muted"><code>([a-z.-]+)</code>`
 
 func TestTheOverviewHasTheFindingsOfStatus(t *testing.T) {
-	node := []*adminv1.ExpectedAgent{{Key: "n", Name: "node n", Node: true, AgentPod: "x/agent", AbsentFor: durationpb.New(time.Hour)}}
+	node := []*adminv1.ExpectedAgent{
+		{Key: "n", Name: "node n", Node: true, AgentPod: "x/agent", AbsentFor: durationpb.New(time.Hour)},
+	}
 	machine := &adminv1.SurveyAgentsResponse{
-		Agents: []*adminv1.SurveyedAgent{{Key: "machine vm", LastingEnrollment: "uid"}}, Machines: &adminv1.MachineSurvey{Enrolled: 1},
+		Agents:   []*adminv1.SurveyedAgent{{Key: "machine vm", LastingEnrollment: "uid"}},
+		Machines: &adminv1.MachineSurvey{Enrolled: 1},
 	}
 	for name, c := range map[string]struct {
 		a, b    *adminv1.SurveyAgentsResponse
 		finding string
 		has     bool
 	}{
-		"an agent stays away": {&adminv1.SurveyAgentsResponse{}, &adminv1.SurveyAgentsResponse{Expected: node}, "node.no-agent", true},
-		"an agent returns to a restarted replica": {&adminv1.SurveyAgentsResponse{Returning: []*adminv1.SurveyedAgent{{Key: "n"}}},
+		"an agent stays away": {&adminv1.SurveyAgentsResponse{}, &adminv1.SurveyAgentsResponse{Expected: node},
+			"node.no-agent", true},
+		"an agent returns to a restarted replica": {
+			&adminv1.SurveyAgentsResponse{Returning: []*adminv1.SurveyedAgent{{Key: "n"}}},
 			&adminv1.SurveyAgentsResponse{Expected: node}, "node.no-agent", false},
 		"a machine is copied": {machine, machine, "machine.copied", true},
 	} {
 		servers := []string{
-			(&fakeReplica{Name: "a", Live: "a b", survey: c.a}).serve(t), (&fakeReplica{Name: "b", Live: "a b", survey: c.b}).serve(t),
+			(&fakeReplica{Name: "a", Live: "a b", survey: c.a}).serve(t),
+			(&fakeReplica{Name: "b", Live: "a b", survey: c.b}).serve(t),
 		}
 		report, err := status.Survey(t.Context(), consoletest.Address(servers...), nil)
 		if err != nil {
@@ -60,7 +66,8 @@ func TestPagesSayThatAgentsAreReconnecting(t *testing.T) {
 		body = browse(t, (&fakeReplica{Name: "a", Live: "a", survey: survey}).serve(t))("nodes", want...)
 		return body, consoletest.Matches(`data-population="(.*?)"`, body)[0]
 	}
-	_, before := population(&adminv1.SurveyAgentsResponse{Returning: agent}, "1 agent that it served has not connected again")
+	_, before := population(&adminv1.SurveyAgentsResponse{Returning: agent},
+		"1 agent that it served has not connected again")
 	_, late := population(new(adminv1.SurveyAgentsResponse))
 	body, after := population(&adminv1.SurveyAgentsResponse{Returning: agent, Agents: agent})
 	if strings.Contains(body, "just restarted") || before == after || late == after {
@@ -69,8 +76,11 @@ func TestPagesSayThatAgentsAreReconnecting(t *testing.T) {
 }
 
 func TestTheMastheadNamesMixedReleasesAndBothDoubts(t *testing.T) {
-	survey := &adminv1.SurveyAgentsResponse{Agents: []*adminv1.SurveyedAgent{{Key: "1", Release: "9.1.0"}, {Key: "2", Release: "9.0.0"}}}
-	browse(t, (&fakeReplica{Name: "a", Live: "a", survey: survey}).serve(t))("", "Servers 9.1.0; agents 9.0.0 (1), 9.1.0 (1)")
+	survey := &adminv1.SurveyAgentsResponse{Agents: []*adminv1.SurveyedAgent{
+		{Key: "1", Release: "9.1.0"}, {Key: "2", Release: "9.0.0"},
+	}}
+	browse(t, (&fakeReplica{Name: "a", Live: "a", survey: survey}).serve(t))("",
+		"Servers 9.1.0; agents 9.0.0 (1), 9.1.0 (1)")
 
 	visit := newVisit("", status.NewReport(nil))
 	visit.Replicas = []*status.Answer{{State: &health.State{
@@ -80,7 +90,8 @@ func TestTheMastheadNamesMixedReleasesAndBothDoubts(t *testing.T) {
 	c, _ := newConsole(t)
 	var page strings.Builder
 	err := c.templates.ExecuteTemplate(&page, "pulse", &layout{Page: Page{Path: "pulse"}, Visit: visit})
-	if err != nil || !strings.Contains(page.String(), "6 refused") || !strings.Contains(page.String(), "Not fully checked") {
+	if err != nil || !strings.Contains(page.String(), "6 refused") ||
+		!strings.Contains(page.String(), "Not fully checked") {
 		t.Errorf("%v:\n%s", err, &page)
 	}
 }
@@ -108,7 +119,8 @@ func TestPagesShareARecentProbe(t *testing.T) {
 			p.refresh(t.Context())
 			p.addTo(r)
 			synctest.Wait()
-			if probes.Load() != wantProbes || len(r.Findings) != findings || len(r.Unknown) != unknown || len(r.Advice) != advice {
+			if probes.Load() != wantProbes || len(r.Findings) != findings || len(r.Unknown) != unknown ||
+				len(r.Advice) != advice {
 				t.Errorf("after %d probes: %+v", probes.Load(), r)
 			}
 		}
@@ -124,7 +136,8 @@ func TestPagesShareARecentProbe(t *testing.T) {
 }
 
 func TestSkipsAreNoOverrides(t *testing.T) {
-	body := browse(t, (&fakeReplica{Name: "a"}).serve(t))("rotation", "Skipped:</strong> machine vm1", `"Overrides">0<`, `"Skips">2<`)
+	body := browse(t, (&fakeReplica{Name: "a"}).serve(t))("rotation",
+		"Skipped:</strong> machine vm1", `"Overrides">0<`, `"Skips">2<`)
 	if strings.Count(body, "Overridden:") != 1 {
 		t.Error(body)
 	}

@@ -24,5 +24,6 @@
 // The console checks the Host header, and accepts only GET. The session's cookie is HttpOnly and SameSite. Browsers
 // send a cookie to every port of a host, so the console limits it to a random path. Stopping the command ends all
 // sessions. The browser keeps the path in its local storage, which belongs to one port, so that the page for a used
-// sign-in URL can link to it. A sandboxed browser may be unable to read open.html, and must then be given the printed URL.
+// sign-in URL can link to it. A sandboxed browser may be unable to read open.html, and must then be given the printed
+// URL.
 package console

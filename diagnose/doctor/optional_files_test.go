@@ -43,7 +43,8 @@ func TestAFileThatTheServerMissesIsListedOnce(t *testing.T) {
 	e := &exam{findings: []health.Finding{reported}}
 	e.checkFile(file{what: "keys of cluster k", path: path, required: true}, -1)
 	e.checkFile(file{what: "keys of cluster other", path: path, required: true}, -1)
-	if got := ids(e.findings); len(got) != 2 || e.findings[0] != reported || !strings.Contains(e.findings[1].Subject, "other") {
+	if got := ids(e.findings); len(got) != 2 || e.findings[0] != reported ||
+		!strings.Contains(e.findings[1].Subject, "other") {
 		t.Errorf("got %+v", e.findings)
 	}
 }

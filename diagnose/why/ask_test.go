@@ -26,7 +26,8 @@ type replica struct {
 
 func (r *replica) DescribeServer(context.Context, *adminv1.DescribeServerRequest) (*adminv1.ServerDescription, error) {
 	d := &adminv1.ServerDescription{
-		Replica: "b", Release: "devel", Replicas: []*adminv1.ListedReplica{{Name: "a"}, {Name: "b"}, {Name: "dead", Dead: true}},
+		Replica: "b", Release: "devel",
+		Replicas: []*adminv1.ListedReplica{{Name: "a"}, {Name: "b"}, {Name: "dead", Dead: true}},
 	}
 	if len(r.answers) > 0 {
 		d.Replica = r.answers[0].Replica

@@ -19,7 +19,8 @@ func TestARefusalLastsWhileTheProxyKeepsTrying(t *testing.T) {
 		s := New(Config{})
 		for attempt := range 30 {
 			for i := range 2 * maxRefusalNotices {
-				if first := s.refusals.add(fmt.Sprint("shop/web-", i), fmt.Sprint("uid-", i), errOldBootstrap); first != (attempt == 0) {
+				first := s.refusals.add(fmt.Sprint("shop/web-", i), fmt.Sprint("uid-", i), errOldBootstrap)
+				if first != (attempt == 0) {
 					t.Fatalf("attempt %d counts as the first: %v", attempt, first)
 				}
 			}

@@ -115,7 +115,8 @@ func TestPodsWithOtherPortsContinueTheirWorkloadsRow(t *testing.T) {
 }
 
 func TestAWorkloadThatIsGoneIsNotReplacedByItsNamesake(t *testing.T) {
-	first := policy.Workload{Namespace: "foo", Name: "vm", ServiceAccount: "first", Labels: map[string]string{"app": "one"}}
+	first := policy.Workload{Namespace: "foo", Name: "vm", ServiceAccount: "first",
+		Labels: map[string]string{"app": "one"}}
 	second := policy.Workload{Namespace: "foo", Name: "vm", ServiceAccount: "second"}
 	get := browse(t, (&fakeReplica{Name: "a", pods: []policy.Workload{first, second}}).serve(t))
 	explain := consoletest.Matches(`href="./(workload\?.*?)"`, get("access?q=first"))[0] + "&from=foo/web"

@@ -167,7 +167,8 @@ func TestFind(t *testing.T) {
 		t.Errorf("a machine's workload: %s %d %v", name, port, err)
 	}
 	for s, want := range map[string]bool{
-		"shop/cart": false, "shop/machine:vm1": false, "shop/machine:vm1:80": true, "shop/machine:80": true, "shop/cart:http": true,
+		"shop/cart": false, "shop/machine:vm1": false, "shop/machine:vm1:80": true, "shop/machine:80": true,
+		"shop/cart:http": true,
 	} {
 		if HasPort(s) != want {
 			t.Errorf("HasPort(%q) is not %v", s, want)

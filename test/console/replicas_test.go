@@ -160,7 +160,8 @@ var hostOnly = regexp.MustCompile(`^(disk|place|folder|sealing-key)\.`)
 func (s *replicated) agree(t *testing.T, want ...string) {
 	t.Helper()
 	matches := func(pattern, text string) []string {
-		return collect.Map(regexp.MustCompile(pattern).FindAllStringSubmatch(text, -1), func(m []string) string { return m[1] })
+		return collect.Map(regexp.MustCompile(pattern).FindAllStringSubmatch(text, -1),
+			func(m []string) string { return m[1] })
 	}
 	process.Eventually(t, 2*waitTimeout, "the same findings everywhere", func() error {
 		views := map[string][]string{}
@@ -170,7 +171,8 @@ func (s *replicated) agree(t *testing.T, want ...string) {
 			must(t, json.Unmarshal([]byte(out), &r))
 			views[command] = collect.Map(r.Findings, func(f health.Finding) string { return f.ID })
 		}
-		overview, err := chromedp.Run(s.ctx, chromedp.Evaluate[string](`fetch("./").then((r) => r.text())`, chromedp.EvalAwaitPromise))
+		overview, err := chromedp.Run(s.ctx,
+			chromedp.Evaluate[string](`fetch("./").then((r) => r.text())`, chromedp.EvalAwaitPromise))
 		must(t, err)
 		views["console"] = matches(`<div class="muted"><code>([a-z.-]+)</code>`, strings.ReplaceAll(overview, "<wbr>", ""))
 		for _, replica := range []string{"a", "b"} {

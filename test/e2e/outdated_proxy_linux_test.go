@@ -189,7 +189,8 @@ func TestAnOutdatedProxyIsRefused(t *testing.T) {
 		return errors.New(out)
 	})
 	for pod, want := range map[*netPod]bool{old: true, current: false} {
-		if out, _, _ := Run(t, "", "why", "shop/"+pod.Name, "-o", "json", "-c", s.Config); strings.Contains(out, reason) != want {
+		out, _, _ := Run(t, "", "why", "shop/"+pod.Name, "-o", "json", "-c", s.Config)
+		if strings.Contains(out, reason) != want {
 			t.Errorf("why for %s:\n%s", pod.Name, out)
 		}
 	}

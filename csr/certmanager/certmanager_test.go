@@ -2,6 +2,7 @@ package certmanager
 
 import (
 	"fmt"
+	"strconv"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -69,7 +70,7 @@ func TestLoopsAreThrottled(t *testing.T) {
 		if r := limit.take("shop", "neighbor"); r != nil {
 			t.Errorf("its neighbor: %v", r)
 		}
-		if n := loop("bank", func(i int) string { return fmt.Sprint(i) }); n > quota*(namespaceBurst+24*namespaceHourly) {
+		if n := loop("bank", strconv.Itoa); n > quota*(namespaceBurst+24*namespaceHourly) {
 			t.Errorf("invented Certificates got %d", n)
 		}
 	})

@@ -80,8 +80,8 @@ func (d *decider) issue(
 		return nil, signer.Transient(csr.ReasonNotReady, "%v", err)
 	}
 	if d.env.Revocations.Revoked().Identity(by.ID.String()) {
-		return nil, signer.Transient(csr.ReasonRevoked, "%s is revoked; it gets no certificate until an admin restores it",
-			by.ID)
+		return nil, signer.Transient(csr.ReasonRevoked,
+			"%s is revoked; it gets no certificate until an admin restores it", by.ID)
 	}
 	if refusal := d.throttle.take(r.Namespace, owner.UID); refusal != nil {
 		return nil, refusal
@@ -123,7 +123,8 @@ func (d *decider) refusalOfOwner(err error, namespace string) *signer.Refusal {
 	switch {
 	case errors.Is(err, certmanager.ErrQuota):
 		return signer.Permanent(ReasonQuota, "namespace %s already has its quota of %s; delete one and run "+
-			"`cmctl renew`, or ask an admin to raise certManager.quota", namespace, text.Count(d.settings.quota, "Certificate"))
+			"`cmctl renew`, or ask an admin to raise certManager.quota",
+			namespace, text.Count(d.settings.quota, "Certificate"))
 	case errors.Is(err, certmanager.ErrNoCertificate), errors.Is(err, certmanager.ErrDuplicate):
 		return signer.Permanent(signer.ReasonRequester, "%v; create a Certificate and leave its requests to "+
 			"cert-manager, so that a rotation can renew it", err)
@@ -135,8 +136,8 @@ func (d *decider) refusalOfOwner(err error, namespace string) *signer.Refusal {
 func refusalOfCA(err error) *signer.Refusal {
 	switch {
 	case errors.Is(err, ca.ErrKey):
-		return signer.Permanent(signer.ReasonKeyType, "%v; change privateKey, or ask an admin to widen profile.keyTypes",
-			err)
+		return signer.Permanent(signer.ReasonKeyType,
+			"%v; change privateKey, or ask an admin to widen profile.keyTypes", err)
 	case errors.Is(err, ca.ErrName):
 		return signer.Permanent(signer.ReasonNames, "%v; request only names that the CA's chain permits", err)
 	case errors.Is(err, ca.ErrNotReady):

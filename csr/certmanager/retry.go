@@ -41,7 +41,8 @@ func (r *retrier) step(ctx context.Context) error {
 		}
 		left--
 		r.tried[c.UID] = true
-		if err := r.watch.Renew(ctx, c, "Chancery", "Chancery retries it, because its config may have changed"); err != nil {
+		err := r.watch.Renew(ctx, c, "Chancery", "Chancery retries it, because its config may have changed")
+		if err != nil {
 			return err
 		}
 	}
@@ -54,5 +55,6 @@ func (r *retrier) isDue(c *certmanager.Certificate) bool {
 	if f == nil || !f.Final || !f.Since.Before(r.started) || c.Issuing || c.Leaving || r.tried[c.UID] {
 		return false
 	}
-	return slices.ContainsFunc(configReasons, func(reason string) bool { return strings.Contains(f.Message, reason+": ") })
+	says := func(reason string) bool { return strings.Contains(f.Message, reason+": ") }
+	return slices.ContainsFunc(configReasons, says)
 }

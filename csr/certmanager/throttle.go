@@ -38,9 +38,9 @@ func newThrottle(quota int) throttle {
 func (t throttle) take(namespace, certificateUID string) *signer.Refusal {
 	own := t.certificates.Bucket(certificateUID)
 	if own.Tokens() < 1 {
-		return signer.Transient(csr.ReasonBusy, "the Certificate is renewed too often, and now gets one certificate in "+
-			"%.0f minutes; check that renewBefore is well below its lifetime, and that no other Certificate has its "+
-			"secretName", certificateInterval.Minutes())
+		return signer.Transient(csr.ReasonBusy, "the Certificate is renewed too often, and now gets one certificate "+
+			"in %.0f minutes; check that renewBefore is well below its lifetime, and that no other Certificate has "+
+			"its secretName", certificateInterval.Minutes())
 	}
 	if _, ok := t.namespaces.Allow(namespace); !ok {
 		return signer.Transient(csr.ReasonBusy, "namespace %s has requested too many certificates, and is throttled; "+

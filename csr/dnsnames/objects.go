@@ -30,7 +30,9 @@ func trim(in runtime.Object) runtime.Object {
 	var o object
 	switch in := in.(type) {
 	case *corev1.Service:
-		o.ObjectMeta = metav1.ObjectMeta{Namespace: in.Namespace, Name: in.Name, CreationTimestamp: in.CreationTimestamp}
+		o.Namespace = in.Namespace
+		o.Name = in.Name
+		o.CreationTimestamp = in.CreationTimestamp
 		o.Spec.Type = string(in.Spec.Type)
 		o.Spec.ClusterIP = in.Spec.ClusterIP
 		o.Spec.Selector = in.Spec.Selector

@@ -93,7 +93,8 @@ func (g *Guard) Denied() (all []DeniedName) {
 		})
 	}
 	slices.SortStableFunc(all, func(a, b DeniedName) int {
-		return cmp.Or(cmp.Compare(a.Cluster, b.Cluster), cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Pod, b.Pod))
+		return cmp.Or(cmp.Compare(a.Cluster, b.Cluster), cmp.Compare(a.Namespace, b.Namespace),
+			cmp.Compare(a.Pod, b.Pod))
 	})
 	return all
 }

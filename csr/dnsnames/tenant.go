@@ -66,7 +66,7 @@ func (t Tenant) Names(asked []string) (issued, omitted []string, _ *csr.Denial) 
 		return nil, nil, unknown
 	case len(issued) > hostname.MaxNames:
 		return nil, nil, deny(csr.ReasonNameNotAllowed, issued[hostname.MaxNames],
-			fmt.Sprintf("exceeds the limit of %d DNS names; use a wildcard, or several Certificates", hostname.MaxNames))
+			fmt.Sprintf("exceeds the limit of %d names; use a wildcard, or several Certificates", hostname.MaxNames))
 	case len(issued) == 0 && len(omitted) > 0:
 		return nil, nil, t.refuses(omitted[0])
 	}

@@ -35,7 +35,8 @@ func TestNamesOfATenant(t *testing.T) {
 	for _, c := range []struct{ namespace, asked, issued, refusal string }{
 		{"shop", "check.shop.svc CONVERT.shop.svc.corp.internal. x.shop.svc.cluster.local", // webhooks
 			"check.shop.svc convert.shop.svc.corp.internal x.shop.svc.cluster.local", ""},
-		{"bank-1", "*.bank-1.svc *.db.bank-1.svc db.bank-1 *.db.bank-1 db *.db db.bank-1.svc.corp db.bank-1.svc.corp.internal",
+		{"bank-1", "*.bank-1.svc *.db.bank-1.svc db.bank-1 *.db.bank-1 db *.db db.bank-1.svc.corp " +
+			"db.bank-1.svc.corp.internal",
 			"*.bank-1.svc *.db.bank-1.svc db.bank-1 *.db.bank-1 db.bank-1.svc.corp.internal", ""},
 		{"prod", "db.prod db.prod.svc localhost 127.0.0.1 kubernetes", "db.prod.svc", ""}, // a top-level domain
 		{"acme", "db.acme db.acme.svc", "db.acme.svc", ""},

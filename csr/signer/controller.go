@@ -52,8 +52,8 @@ type Controller struct {
 	metrics *metrics
 }
 
-// NewControllerOf returns a controller for kinds of requests, by signer name. Of env it uses the Logger, the Metrics and
-// the Authority's IsLeader.
+// NewControllerOf returns a controller for kinds of requests, by signer name. Of env it uses the Logger, the Metrics
+// and the Authority's IsLeader.
 func NewControllerOf(env Env, kinds map[string]Kind) *Controller {
 	c := &Controller{env: env, queues: map[string]*signerQueue{}, metrics: newMetrics(env.Metrics)}
 	for name, k := range kinds {

@@ -89,8 +89,8 @@ func (s *Signer) named(ctx context.Context, n Named, who audit.Requester) (_ *Si
 	return signed, id.String(), r
 }
 
-// ParsePEM parses a request for a leaf certificate, and checks its proof of possession. keyRemedy ends the refusal of an
-// unsupported key.
+// ParsePEM parses a request for a leaf certificate, and checks its proof of possession. keyRemedy ends the refusal of
+// an unsupported key.
 func ParsePEM(text []byte, keyRemedy string) (*pkcs10.Request, *Refusal) {
 	if len(text) > 2*maxCSR { // bound the decoder's work
 		return nil, Permanent(ReasonRequest, "spec.request has %d bytes of PEM; the limit is %d", len(text), 2*maxCSR)

@@ -63,7 +63,7 @@ type request struct {
 	Request
 
 	signed   *Signed                   // signed, but not written yet
-	refusal  *Refusal                  // final, but not written yet
+	refusal  *Refusal                  // the last one; if it is final, it is not written yet
 	since    time.Time                 // when it was first queued
 	attempts int                       // that have failed
 	item     *admission.Item[*request] // nil unless it is queued

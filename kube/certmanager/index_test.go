@@ -59,8 +59,9 @@ func (f *fixture) request(owner, group string, revision int, status string) *Req
 func (f *fixture) signed(owner, group string, revision int) *Request {
 	key := pkitest.NewKey()
 	leaf := &x509.Certificate{
-		SerialNumber: big.NewInt(int64(revision)), NotAfter: f.expiry(revision), KeyUsage: x509.KeyUsageDigitalSignature,
-		URIs: []*url.URL{{Scheme: "spiffe", Host: "cluster.local", Path: "/chancery/certificate/shop." + owner}},
+		SerialNumber: big.NewInt(int64(revision)), NotAfter: f.expiry(revision),
+		KeyUsage: x509.KeyUsageDigitalSignature,
+		URIs:     []*url.URL{{Scheme: "spiffe", Host: "cluster.local", Path: "/chancery/certificate/shop." + owner}},
 	}
 	leaf.Raw = pkitest.Must(x509.CreateCertificate(rand.Reader, leaf, leaf, key.Public(), key))
 	return f.request(owner, group, revision, fmt.Sprintf(`certificate: %s, conditions: [{type: Ready, status: "True",
@@ -127,7 +128,7 @@ func TestSecretIsKnownThroughARenewal(t *testing.T) {
 
 		// An older Secret is restored.
 		time.Sleep(settleTime)
-		f.putCertificate(f.certificate("web", IssuerGroup, fmt.Sprintf("revision: 3, notAfter: %q", text.Time(f.start))))
+		f.putCertificate(f.certificate("web", IssuerGroup, `revision: 3, notAfter: "2000-01-02T00:00:00Z"`))
 		f.expect(t, "unknown")
 
 		f.replaceRequests(nil)

@@ -23,6 +23,9 @@ const (
 	reasonFailed  = "Failed"
 )
 
+const notApproved = "it is not approved; cert-manager's approver needs the verb approve on the signers " +
+	"clusterissuers.chancery.dev/*, and issuerRef needs the kind " + IssuerKind
+
 const (
 	// maxCSR bounds the encoded CSR that is kept. A longer one is cut, and then refused as invalid.
 	maxCSR = 64 << 10
@@ -93,9 +96,7 @@ func (p *parser) request(in runtime.Object) *Request {
 	case ready.Reason == reasonFailed:
 		r.refusal = ready.refusal(r.Name, true)
 	case !all.of("Approved").holds():
-		r.refusal = &Refusal{Request: r.Name, Since: r.created, Message: "it is not approved; cert-manager's approver " +
-			"needs the verb approve on the signers clusterissuers.chancery.dev/*, and issuerRef needs the kind " +
-			IssuerKind}
+		r.refusal = &Refusal{Request: r.Name, Since: r.created, Message: notApproved}
 	case o.DeletionTimestamp == nil:
 		if ready.Reason == reasonPending {
 			r.refusal = ready.refusal(r.Name, false)

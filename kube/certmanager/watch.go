@@ -91,17 +91,20 @@ func (w *Watch) requestReader() kube.Reader[*Request] {
 	return kube.Reader[*Request]{
 		Parse: w.parser.request,
 		Put: func(r *Request) {
-			if w.index.putRequest(r); w.follower != nil {
+			w.index.putRequest(r)
+			if w.follower != nil {
 				w.follower.Put(r)
 			}
 		},
 		Drop: func(r *Request) {
-			if w.index.dropRequest(r); w.follower != nil {
+			w.index.dropRequest(r)
+			if w.follower != nil {
 				w.follower.Drop(r)
 			}
 		},
 		Replace: func(all []*Request) {
-			if w.index.replaceRequests(all); w.follower != nil {
+			w.index.replaceRequests(all)
+			if w.follower != nil {
 				w.follower.Replace(all)
 			}
 		},

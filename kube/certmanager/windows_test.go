@@ -12,16 +12,16 @@ func TestNextRenewal(t *testing.T) {
 		windows []Window
 		in      time.Duration
 	}{
-		"no windows":      {nil, 0},
-		"open":            {[]Window{{"0 3 * * *", "", time.Hour}}, 0},
-		"just closed":     {[]Window{{"0 3 * * *", "", 30 * time.Minute}}, 23*time.Hour + 30*time.Minute},
-		"in a zone":       {[]Window{{"0 3 * * *", "America/Denver", time.Hour}}, 6*time.Hour + 30*time.Minute},
-		"the first":       {[]Window{{"0 9 * * *", "", time.Hour}, {"bad", "", time.Hour}, {"0 4 * * *", "", time.Hour}}, 30 * time.Minute},
-		"never opens":     {[]Window{{"0 0 30 2 *", "", time.Hour}}, never},
-		"no length":       {[]Window{{"* * * * *", "", 0}}, never},
-		"unknown zone":    {[]Window{{"* * * * *", "../../etc/passwd", time.Hour}}, never},
-		"only a zone":     {[]Window{{"TZ=UTC", "", time.Hour}}, never},
-		"empty schedule ": {[]Window{{"", "", time.Hour}}, never},
+		"no windows":     {nil, 0},
+		"open":           {[]Window{{"0 3 * * *", "", time.Hour}}, 0},
+		"just closed":    {[]Window{{"0 3 * * *", "", 30 * time.Minute}}, 23*time.Hour + 30*time.Minute},
+		"in a zone":      {[]Window{{"0 3 * * *", "America/Denver", time.Hour}}, 6*time.Hour + 30*time.Minute},
+		"the first":      {[]Window{{"0 9 * * *", "", 1}, {"bad", "", 1}, {"0 4 * * *", "", 1}}, 30 * time.Minute},
+		"never opens":    {[]Window{{"0 0 30 2 *", "", time.Hour}}, never},
+		"no length":      {[]Window{{"* * * * *", "", 0}}, never},
+		"unknown zone":   {[]Window{{"* * * * *", "../../etc/passwd", time.Hour}}, never},
+		"only a zone":    {[]Window{{"TZ=UTC", "", time.Hour}}, never},
+		"empty schedule": {[]Window{{"", "", time.Hour}}, never},
 	} {
 		at, ok := (&Certificate{Windows: c.windows}).NextRenewal(now)
 		if ok != (c.in != never) || (ok && at.Sub(now) != c.in) {

@@ -64,7 +64,8 @@ func (w *Watch) Answer(ctx context.Context, r *Request, a Answer) error {
 	case old.Reason == reasonPending:
 		ready.LastTransitionTime = old.LastTransitionTime
 	}
-	o.Status.Conditions = append(collect.Filter(r.conditions, func(c condition) bool { return c.Type != "Ready" }), ready)
+	others := collect.Filter(r.conditions, func(c condition) bool { return c.Type != "Ready" })
+	o.Status.Conditions = append(others, ready)
 	return send(ctx, w.updateStatus(r), o)
 }
 

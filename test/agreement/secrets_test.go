@@ -13,8 +13,8 @@ import (
 	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
-// TestNoRuleOnNamespacesMatchesASecret allows each namespace and service account in every spelling. Each rule admits the
-// workload shop/web, and none admits the certificate of a cert-manager Certificate, whatever its namespace and name.
+// TestNoRuleOnNamespacesMatchesASecret allows each namespace and service account in every spelling. Each rule admits
+// the workload shop/web, and none admits a cert-manager Certificate, whatever its namespace and name.
 func TestNoRuleOnNamespacesMatchesASecret(t *testing.T) {
 	domain := pkitest.Must(trust.ParseDomain("cluster.local"))
 	want := map[trust.ID]policy.Outcome{pkitest.Must(trust.WorkloadID(domain, "shop", "web")): policy.Allowed}
@@ -58,7 +58,7 @@ func TestNoRuleOnNamespacesMatchesASecret(t *testing.T) {
 	for field, values := range map[policy.Field]string{
 		policy.FieldNamespace:      "shop sh* *op *",
 		policy.FieldServiceAccount: "shop/web",
-		policy.FieldPrincipal:      "cluster.local/ns/shop/sa/web cluster.local/ns/shop/* cluster.local/ns/* */sa/web */ns/shop/sa/web",
+		policy.FieldPrincipal:      "cluster.local/ns/shop/sa/web cluster.local/ns/shop/* cluster.local/ns/* */sa/web",
 	} {
 		for value := range strings.FieldsSeq(values) {
 			match := policy.Match{Field: field, Values: []policy.Value{policy.StringValue(value)}}

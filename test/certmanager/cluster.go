@@ -64,7 +64,16 @@ type Replica struct {
 // files are created before the servers start.
 func NewCluster(t testing.TB, config string, files ...string) *Cluster {
 	t.Helper()
-	c := &Cluster{Cluster: installation.NewCluster(t)}
+	c := newEmptyCluster(t, files...)
+	c.initAuthority(t, c.Binary, config)
+	c.Restart(t, config)
+	return c
+}
+
+// newEmptyCluster starts an API server with the objects of an installation, but without a CA.
+func newEmptyCluster(t testing.TB, files ...string) *Cluster {
+	t.Helper()
+	c := &Cluster{Cluster: installation.NewCluster(t), Replicas: make([]*Replica, 3)}
 	admin, err := clientcmd.BuildConfigFromFlags("", c.AdminKubeconfig)
 	if err != nil {
 		t.Fatal(err)
@@ -81,11 +90,14 @@ func NewCluster(t testing.TB, config string, files ...string) *Cluster {
 		args = append(args, "-f", file)
 	}
 	c.Kubectl(t, args...).Must()
-	c.Command(t, "authority", "init", "-c", c.writeConfig(t, "chancery-0", c.AdminKubeconfig, config)).Must()
 	c.WriteServerKubeconfig(t, "chancery")
-	c.Replicas = make([]*Replica, 3)
-	c.Restart(t, config)
 	return c
+}
+
+func (c *Cluster) initAuthority(t testing.TB, binary, config string) {
+	t.Helper()
+	file := c.writeConfig(t, "chancery-0", c.AdminKubeconfig, config)
+	process.NewCommand(t, binary, "authority", "init", "-c", file).Must()
 }
 
 func (c *Cluster) writeConfig(t testing.TB, name, kubeconfig, config string) string {

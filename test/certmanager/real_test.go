@@ -112,7 +112,8 @@ type peers struct {
 // watchPeers follows the Secrets with a name, one in each namespace.
 func (c *Cluster) watchPeers(t *testing.T, name string) *peers {
 	p := &peers{secrets: map[string]content{}}
-	w := must(c.Client.CoreV1().Secrets("").Watch(t.Context(), metav1.ListOptions{FieldSelector: "metadata.name=" + name}))
+	named := metav1.ListOptions{FieldSelector: "metadata.name=" + name}
+	w := must(c.Client.CoreV1().Secrets("").Watch(t.Context(), named))
 	go func() {
 		for e := range w.ResultChan() {
 			if s, ok := e.Object.(*corev1.Secret); ok {
@@ -134,7 +135,8 @@ func (p *peers) put(s *corev1.Secret) {
 	p.secrets[s.Namespace] = changed
 	p.changes++
 	for namespace, other := range p.secrets {
-		if err := errors.Join(verify(changed.chain, other.roots, ""), verify(other.chain, changed.roots, "")); err != nil {
+		err := errors.Join(verify(changed.chain, other.roots, ""), verify(other.chain, changed.roots, ""))
+		if err != nil {
 			p.broken = append(p.broken, fmt.Sprintf("%s and %s: %v", s.Namespace, namespace, err))
 		}
 	}
@@ -271,7 +273,7 @@ func (l *lifecycle) revoke(t *testing.T) {
 	l.Chancery(t, "revoke "+id).Must()
 	l.awaitAnswer(t, "depot", "hook-2", "Pending", "IDENTITY_REVOKED")
 	l.Chancery(t, "restore "+id).Must()
-	l.peers.await(t, "the restored identity is renewed", func(s content) bool { return !s.chain[0].Equal(old) }, "depot")
+	l.peers.await(t, "it is renewed when restored", func(s content) bool { return !s.chain[0].Equal(old) }, "depot")
 }
 
 // awaitOnly waits for the end of a rotation, and until each Secret has one root, which passes a test.

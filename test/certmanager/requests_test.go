@@ -71,6 +71,27 @@ func TestRequests(t *testing.T) {
 	t.Run("no credential", c.testNoCredential)
 }
 
+// TestUpgradedCA begins with a CA that release 0.9.0 has created, and whose root has 30 days left.
+func TestUpgradedCA(t *testing.T) {
+	if !process.Full() {
+		t.Skip("a long test; set CHANCERY_FULL=1")
+	}
+	const lifetimes = "lifetimes: {root: 720h}"
+	released := process.Tool(t, "released-70f804cba/chancery")
+	c := newEmptyCluster(t, process.Tool(t, "cert-manager.yaml"))
+	c.initAuthority(t, released, lifetimes)
+	c.Restart(t, lifetimes+"\ncertManager: {enabled: true}")
+	c.ask(t, serviceCase("shop", "web"), pkitest.NewKey())
+	c.awaitAnswer(t, "shop", "web-1", "Pending", "run `chancery state upgrade`")
+
+	c.Chancery(t, "state upgrade").Must()
+	c.awaitIssuer(t)
+	a := c.awaitAnswer(t, "shop", "web-1", "Issued", "It expires early, because the root expires at")
+	if early := a.roots[0].NotAfter.Sub(a.chain[0].NotAfter); early < 0 || early > time.Hour {
+		t.Errorf("it expires %s before the root", early)
+	}
+}
+
 // awaitIssuer waits until the leader has created the ClusterIssuer, and can sign.
 func (c *Cluster) awaitIssuer(t *testing.T) {
 	t.Helper()
@@ -179,24 +200,26 @@ func (c *Cluster) checkAudit(t *testing.T, issued int) {
 
 func (c *Cluster) testForged(t *testing.T) {
 	type request = *unstructured.Unstructured
-	victim := c.createIssuing(t, serviceCase("victim", "web"))
+	victim := requestOf(c.createIssuing(t, serviceCase("victim", "web")), "web-1", pkitest.NewKey())
 	set := func(field string, value any) func(request) {
 		return func(r request) { r.Object["spec"].(map[string]any)[field] = value }
 	}
 	const unowned = "no Certificate is waiting"
+	seventh := map[string]string{"cert-manager.io/certificate-revision": "7"}
+	mistyped := map[string]any{"group": "chancery.dev", "kind": "ClusterIssuer", "name": "x"}
 	for name, x := range map[string]struct {
 		change  func(request)
 		refused string
 	}{
 		"no-owner":    {func(r request) { r.SetOwnerReferences(nil) }, unowned},
-		"other-owner": {func(r request) { r.SetOwnerReferences(requestOf(victim, "", pkitest.NewKey()).GetOwnerReferences()) }, unowned},
+		"other-owner": {func(r request) { r.SetOwnerReferences(victim.GetOwnerReferences()) }, unowned},
 		"path-owner": {func(r request) {
 			owners := r.GetOwnerReferences()
 			owners[0].Name = "x/ns/shop/sa/web"
 			r.SetOwnerReferences(owners)
 		}, unowned},
-		"revision":  {func(r request) { r.SetAnnotations(map[string]string{"cert-manager.io/certificate-revision": "7"}) }, unowned},
-		"issuer":    {set("issuerRef", map[string]any{"group": "chancery.dev", "kind": "ClusterIssuer", "name": "x"}), "set issuerRef"},
+		"revision":  {func(r request) { r.SetAnnotations(seventh) }, unowned},
+		"issuer":    {set("issuerRef", mistyped), "set issuerRef"},
 		"garbage":   {set("request", []byte("garbage")), "one PEM block"},
 		"huge":      {set("request", make([]byte, 500_000)), "the limit is"},
 		"duration":  {set("duration", "forever"), `duration "forever" is invalid`},
@@ -294,8 +317,8 @@ func (c *Cluster) testRenew(t *testing.T) {
 	w := certmanager.NewWatch(api, slog.New(slog.DiscardHandler))
 	must(0, w.Renew(t.Context(), stale, "Test", "from an old snapshot"))
 	stored := read()
-	if stored.Issuing || stored.Content != certmanager.Issued || stored.Secret.Serial.Cmp(a.chain[0].SerialNumber) != 0 ||
-		!stored.Secret.Roots[0].Equal(a.roots[0]) {
+	if stored.Issuing || stored.Content != certmanager.Issued ||
+		stored.Secret.Serial.Cmp(a.chain[0].SerialNumber) != 0 || !stored.Secret.Roots[0].Equal(a.roots[0]) {
 		t.Fatalf("after it: %+v", stored)
 	}
 	must(0, w.Renew(t.Context(), stored, "Test", "from a current snapshot"))
@@ -323,10 +346,11 @@ func (c *Cluster) testNoCredential(t *testing.T) {
 	})
 	for _, port := range []string{"listen", "admin"} {
 		dial := func(own tls.Certificate) *grpc.ClientConn {
+			always := func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &own, nil }
 			return must(grpc.NewClient(c.Replicas[0].Addresses[port], grpc.WithTransportCredentials(
 				credentials.NewTLS(&tls.Config{
 					RootCAs: pki.Pool(a.roots), ServerName: "localhost",
-					GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &own, nil },
+					GetClientCertificate: always,
 				}))))
 		}
 		own := tls.Certificate{Certificate: pki.DER(a.chain), PrivateKey: key}

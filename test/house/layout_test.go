@@ -108,7 +108,7 @@ var (
 	clients = regexp.MustCompile(`^(agent(/.+)?|admin/(client|paging|portforward|status)|diagnose/(console|why)|` +
 		`rotate/forecast|deploy/preflight|mesh/(meshagent|meshconsole|meshwhy|meshsync/meshclient|workloadlist))$`)
 	serverOnly = regexp.MustCompile(`^((server|fleet|mesh/(linkerd|meshserver))(/.+)?|admin/(access|kubeauth)|` +
-		`ca/(backup|retention|store/backends)|kube/(events|webhook)|csr/(clusters|dnsnames|signer)|` +
+		`ca/(backup|retention|store/backends)|kube/(events|webhook)|csr/(certmanager|clusters|dnsnames|signer)|` +
 		`rotate/(bundlekey|servercert)|bundle/(distribute|federation|jwtkeys|namingserver|publish|siblings)|` +
 		`machine(/registrations)?|mesh/(control|peers|policyserver)|spire/(follow|podids)|deploy/bootstrap)$`)
 )

@@ -52,7 +52,8 @@ func BenchmarkSecrets(b *testing.B) {
 		b.Run(size+"/cert-manager", func(b *testing.B) {
 			r := start(b, "")
 			r.Create(b, "---\n"+ownCA)
-			r.Kubectl(b, "wait", "--for=condition=Ready", "--timeout=2m", "clusterissuers.cert-manager.io/chancery").Must()
+			r.Kubectl(b, "wait", "--for=condition=Ready", "--timeout=2m",
+				"clusterissuers.cert-manager.io/chancery").Must()
 			r.issue(b, n, "cert-manager.io")
 		})
 		b.Run(size+"/chancery", func(b *testing.B) {
@@ -79,7 +80,8 @@ func start(b *testing.B, config string) run {
 // warmUp waits until the replicas have found cert-manager's CRDs, which they look for every few seconds.
 func (r run) warmUp(b *testing.B) {
 	certificates := r.Dynamic.Resource(certmanager.Certificates).Namespace("default")
-	pkitest.Must(certificates.Create(b.Context(), certificate("default", "first", "chancery.dev"), metav1.CreateOptions{}))
+	first := certificate("default", "first", "chancery.dev")
+	pkitest.Must(certificates.Create(b.Context(), first, metav1.CreateOptions{}))
 	r.Kubectl(b, "wait", "--for=condition=Ready", "--timeout=2m", "-n", "default", "certificate/first").Must()
 	pkitest.Must(0, certificates.Delete(b.Context(), "first", metav1.DeleteOptions{}))
 }

@@ -114,10 +114,31 @@ func HeldAdviceAtInit() string {
 	return undeclaredAdvice + fmt.Sprintf(declareSiblings, "server's") + "."
 }
 
+// isHeld reports whether a revocation is marked as held, and has not come into effect since. It has if the CA had only
+// a generated root in between, and a rotation from that root has brought the present external one. Holding it again
+// would make proxies accept what they have rejected.
+func isHeld(s *document.DomainState, r *document.Revocation) bool {
+	if !r.Held() {
+		return false
+	}
+	generated := false
+	for root := range s.Authorities.OfKind(document.KindRoot) {
+		since := root.Created
+		if x := s.Rotation; x != nil && x.Reason == document.ReasonUndo && (x.ToRoot == root.ID) != x.Back {
+			since = x.Started
+		}
+		if !root.HasKey() && !since.After(r.Time) {
+			return true
+		}
+		generated = generated || root.HasKey()
+	}
+	return !generated
+}
+
 // newestHeld returns the time of the newest held revocation, or zero.
 func newestHeld(s *document.DomainState) (newest time.Time) {
 	for i := range s.Revocations {
-		if r := &s.Revocations[i]; r.Held() {
+		if r := &s.Revocations[i]; isHeld(s, r) {
 			newest = clock.Later(newest, r.Time)
 		}
 	}
@@ -139,7 +160,7 @@ func hasEntry(crls [][]byte, matches func(time.Time) bool) bool {
 func listsUnheld(s *document.DomainState, own siblings.Lists) bool {
 	times := map[int64]bool{}
 	for i := range s.Revocations {
-		if r := &s.Revocations[i]; !r.Held() {
+		if r := &s.Revocations[i]; !isHeld(s, r) {
 			times[r.Time.Unix()] = true
 		}
 	}

@@ -55,6 +55,11 @@ func (h Hierarchy) Unenforced() string {
 	if s.Err != nil {
 		all = append(all, s.Err.Error())
 	}
+	// An issuer that has expired by this clock gets no CRL, but the other clusters may still accept its certificates.
+	a := h.config.Authority
+	if _, err := a.Signing.Issuer(); err != nil && a.Clock().Doubt().Ahead > 0 {
+		all = append(all, "its issuer is unusable, and "+a.Clock().Doubt().Why)
+	}
 	return strings.TrimSpace(held + " " + strings.Join(all, "; "))
 }
 

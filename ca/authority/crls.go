@@ -76,8 +76,11 @@ func (l *CRLs) Signers(ctx context.Context) ([]CRLSigner, error) {
 			if now.After(state.Succession().LastSigned(x).Add(leafLifetime)) || signsAlready(out, chain[0]) {
 				continue
 			}
+			// A restore can take away a plugged-in key that a rotation has stored; see KeptKeys.
+			mayBeKept := c.Plugged != nil && len(x.Key) > 0 && !state.Authorities.HasKeyOfRoot(x.RootID())
 			s := CRLSigner{
-				ID: x.ID, Chain: chain, CRL: x.CRL, KeepCRL: !x.HasKey(), MaxTTL: maxTTL, NotAfter: chain[0].NotAfter,
+				ID: x.ID, Chain: chain, CRL: x.CRL, KeepCRL: !x.HasKey() || mayBeKept, MaxTTL: maxTTL,
+				NotAfter: chain[0].NotAfter,
 			}
 			s.Issuer, s.Retry, s.Why = l.openIssuer(ctx, doc, x, chain[0])
 			out = append(out, s)

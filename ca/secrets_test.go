@@ -41,7 +41,8 @@ func TestSecretProfile(t *testing.T) {
 	workloads := pkitest.Must(ca.NewProfile("workload", ca.ProfileConfig{}))
 	secrets := workloads.ForSecrets(time.Hour)
 	id := pkitest.Must(ca.SecretID(catest.Domain, "shop", "db"))
-	server, client := x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth
+	server := x509.ExtKeyUsageServerAuth
+	client := x509.ExtKeyUsageClientAuth
 	for _, c := range []struct {
 		key  ca.KeyType
 		only x509.ExtKeyUsage
@@ -55,8 +56,10 @@ func TestSecretProfile(t *testing.T) {
 			ID: id, PublicKey: pkitest.Must(ca.GenerateKey(c.key)).Public(), DNSNames: names, OnlyUsage: c.only,
 		})
 		enciphers := leaf.KeyUsage&x509.KeyUsageKeyEncipherment != 0
-		if !slices.Equal(leaf.ExtKeyUsage, c.want) || !slices.Equal(leaf.DNSNames, names) || enciphers != (c.key == ca.RSA) {
-			t.Errorf("%s: got the usages %v and %v, and the names %v", c.key, leaf.KeyUsage, leaf.ExtKeyUsage, leaf.DNSNames)
+		if !slices.Equal(leaf.ExtKeyUsage, c.want) || !slices.Equal(leaf.DNSNames, names) ||
+			enciphers != (c.key == ca.RSA) {
+			t.Errorf("%s: got the usages %v and %v, and the names %v",
+				c.key, leaf.KeyUsage, leaf.ExtKeyUsage, leaf.DNSNames)
 		}
 	}
 	workload := pkitest.Must(trust.WorkloadID(catest.Domain, "shop", "db"))

@@ -43,7 +43,9 @@ func openSecrets(s *replicaState, d *distribute.Distributor, watch *certmanager.
 	if p := s.settings.publishing; p != nil {
 		r.propagation = p.Floor()
 	}
-	c := secrets.Config{Domain: s.domain, Replica: s.authority, Cluster: watch, Revocations: d, Log: s.log, Logger: s.logger}
+	c := secrets.Config{
+		Domain: s.domain, Replica: s.authority, Cluster: watch, Revocations: d, Log: s.log, Logger: s.logger,
+	}
 	if standIn, ok := certManagerStandIn(); ok {
 		c.Cluster = standIn
 		_, r.propagation = standIn.Times()

@@ -4,7 +4,8 @@
 // A server signs only with the issuer that its document marks active. If that key cannot be opened, it signs nothing.
 // The issuer and the document are atomics, so issuing never calls the store.
 //
-// Certificates in Secrets last longer than the active issuer, so a further one signs them; see Secrets and SecretRenewer.
+// Certificates in Secrets last longer than the active issuer, so a further one signs them; see Secrets and
+// SecretRenewer.
 //
 // A root is never created implicitly: Init runs on an explicit command, and Successors only for a rotation. An
 // external root enters the bundle only through a rotation, which an admin or the plugged-in files start.

@@ -82,7 +82,8 @@ func (m *secretIssuerMaker) request(
 	if err != nil {
 		return err
 	}
-	made.Key, err = GenerateAuthorities(ctx, m.config.Keys, m.generator.NextIssuerType("", ca.KeyType(root.SVIDKeyType)))
+	keyType := m.generator.NextIssuerType("", ca.KeyType(root.SVIDKeyType))
+	made.Key, err = GenerateAuthorities(ctx, m.config.Keys, keyType)
 	if err != nil {
 		return err
 	}
@@ -104,13 +105,12 @@ func (m *secretIssuerMaker) request(
 		return err
 	}
 	made.Chain = append(between, pki.CrossCertificates(append(path, rootCert), chain, time.Now())...)
-	return m.config.Log.Announce(ctx, audit.Record{
-		Actor:  "server, by its parent",
-		Detail: fmt.Sprintf("authority import: issuer %s of Secrets until %s", pki.ID(chain[0]), text.Time(expiry(path))),
-	})
+	detail := fmt.Sprintf("authority import: issuer %s of Secrets until %s", pki.ID(chain[0]), text.Time(expiry(path)))
+	return m.config.Log.Announce(ctx, audit.Record{Actor: "server, by its parent", Detail: detail})
 }
 
-// checkUseful rejects a parent's issuer that has a tainted path, cannot sign a CRL, or would not outlast the present one.
+// checkUseful rejects a parent's issuer that has a tainted path, cannot sign a CRL, or would not outlast the present
+// one.
 func (m *secretIssuerMaker) checkUseful(state *document.DomainState, root string, path []*x509.Certificate) error {
 	if !pki.Allows(path[0], x509.KeyUsageCRLSign) {
 		return fmt.Errorf("the parent's answer %q lacks the key usage cRLSign", path[0].Subject)

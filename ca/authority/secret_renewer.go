@@ -18,8 +18,9 @@ import (
 )
 
 const (
-	// An issuer of Secrets lasts twice as long as their certificates. Its successor is prepared after secretsDue of that
-	// lifetime, and waits for at most secretsLead more, so it signs before a certificate would have to be shortened.
+	// An issuer of Secrets lasts twice as long as their certificates. Its successor is prepared after secretsDue of
+	// that lifetime, and waits for at most secretsLead more, so it signs before a certificate would have to be
+	// shortened.
 	secretsDue, secretsLead = 0.45, 0.04
 	// secretsPatience is how long requests wait for a first issuer of Secrets, before the issuer of SVIDs signs them.
 	secretsPatience = 2 * time.Minute
@@ -151,7 +152,8 @@ func (w *SecretRenewer) due(all document.Authorities, root string, now time.Time
 	if err != nil || rootErr != nil || !rootCert.NotAfter.After(begin.Add(lifetime)) { // no successor could last longer
 		return false
 	}
-	// Where the root's key is at hand, a longer Config.Secrets takes effect at once. A parent may have limits of its own.
+	// Where the root's key is at hand, a longer Config.Secrets takes effect at once. A parent may have limits of its
+	// own.
 	tooShort := all.HasKeyOfRoot(root) && begin.Add(lifetime).Sub(now) < w.config.Secrets.MaxTTL()
 	return tooShort || now.Sub(begin).Seconds() > secretsDue*lifetime.Seconds()
 }

@@ -127,13 +127,13 @@ func (s *Secrets) longest(ctx context.Context, doc *document.Document, short *ca
 	if own == nil || !own.HasKey() || (s.config.Plugged != nil && !authorities.HasKeyOfRoot(root)) {
 		longest := MaxTTL(s.config.Profiles)
 		if end := time.Now().Add(longest); end.Before(short.NotAfter()) {
-			return SecretSigner{Issuer: short.Until(end), Limit: "the issuer is plugged in from files, and signs for at " +
-				"most " + text.FlagValue(longest) + "; an admin can raise profile.maxTTL, or set `parent` instead"}, nil
+			limit := "the issuer is plugged in from files, and signs for at most " + text.FlagValue(longest) +
+				"; an admin can raise profile.maxTTL, or set `parent` instead"
+			return SecretSigner{Issuer: short.Until(end), Limit: limit}, nil
 		}
 	}
-	return SecretSigner{
-		Issuer: short, Limit: "the issuer of SVIDs signs it, and expires at " + text.Time(short.NotAfter()) + ": " + why,
-	}, nil
+	limit := "the issuer of SVIDs signs it, and expires at " + text.Time(short.NotAfter()) + ": " + why
+	return SecretSigner{Issuer: short, Limit: limit}, nil
 }
 
 // limitOf says what limits the certificates of an issuer of Secrets.

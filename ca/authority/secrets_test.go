@@ -50,7 +50,8 @@ func signSecret(t *testing.T, k *Manager) (*ca.Certificate, SecretSigner) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	token := pkitest.Must(s.Issuer.Prepare(k.Secrets.Profile(), ca.Request{ID: s.ID, PublicKey: pkitest.NewKey().Public()}))
+	request := ca.Request{ID: s.ID, PublicKey: pkitest.NewKey().Public()}
+	token := pkitest.Must(s.Issuer.Prepare(k.Secrets.Profile(), request))
 	return pkitest.Must(s.Issuer.Issue(t.Context(), token)), s
 }
 
@@ -91,7 +92,8 @@ func TestSecretsLast90DaysThroughAYear(t *testing.T) {
 					t.Fatalf("on day %d, issuer %s has no CRL, but a certificate until %s", day, issuer, expiry)
 				}
 			}
-			if svids := k.Signing.InUse(); pki.Lifetime(svids.Certificate()) > ca.DefaultIssuerTTL+time.Hour || issuers[svids.SKI()] {
+			svids := k.Signing.InUse()
+			if pki.Lifetime(svids.Certificate()) > ca.DefaultIssuerTTL+time.Hour || issuers[svids.SKI()] {
 				t.Fatalf("on day %d, the issuer of SVIDs lasts until %s, or has signed a Secret", day, svids.NotAfter())
 			}
 			time.Sleep(oneDay)
@@ -116,12 +118,13 @@ func TestSecretIssuerSignsOnlyAfterItsCRL(t *testing.T) {
 		}
 		time.Sleep(secretsPatience)
 		reconcileSecrets(t, k)
-		if cert, s := signSecret(t, k); cert.Issuer.SKI() != k.Signing.InUse().SKI() || !strings.Contains(s.Limit, "CRL") {
+		cert, s := signSecret(t, k)
+		if cert.Issuer.SKI() != k.Signing.InUse().SKI() || !strings.Contains(s.Limit, "CRL") {
 			t.Fatalf("after a while, issuer %s signs, because %s", cert.Issuer.SKI(), s.Limit)
 		}
 		undistributed = nil
 		reconcileSecrets(t, k)
-		cert, _ := signSecret(t, k)
+		cert, _ = signSecret(t, k)
 		if time.Until(cert.NotAfter) < 89*oneDay {
 			t.Errorf("the certificate expires at %s", cert.NotAfter)
 		}
@@ -130,7 +133,8 @@ func TestSecretIssuerSignsOnlyAfterItsCRL(t *testing.T) {
 		lost := *c.Own(k.Document())
 		lost.DeclaredDead = new(time.Now().Add(time.Second))
 		other := document.LogState{DeclaredDead: lost.DeclaredDead}
-		if own := k.LastExpiry(k.Document(), &lost); own.Before(cert.NotAfter) || own.After(cert.NotAfter.Add(2*oneDay)) {
+		own := k.LastExpiry(k.Document(), &lost)
+		if own.Before(cert.NotAfter) || own.After(cert.NotAfter.Add(2*oneDay)) {
 			t.Errorf("its log matters until %s, and the certificate expires at %s", own, cert.NotAfter)
 		}
 		if until := k.LastExpiry(k.Document(), &other); time.Until(until) > 2*oneDay {
@@ -203,7 +207,10 @@ func TestSecretsFollowAHeldRotation(t *testing.T) {
 	if moved.Issuer.SKI() == old.Issuer.SKI() || time.Until(moved.NotAfter) < 89*oneDay {
 		t.Fatalf("in reissue, issuer %s signs until %s", moved.Issuer.SKI(), moved.NotAfter)
 	}
-	change(func(_ *document.DomainState, r *document.Rotation) { r.Held, r.Paused = true, new(time.Now()) })
+	change(func(_ *document.DomainState, r *document.Rotation) {
+		r.Held = true
+		r.Paused = new(time.Now())
+	})
 	for current, want := range map[string]*ca.Certificate{"": old, old.Issuer.SKI(): old, moved.Issuer.SKI(): moved} {
 		if s, err := secretSigner(t, k, current); err != nil || s.Issuer.SKI() != want.Issuer.SKI() {
 			t.Errorf("a Secret of issuer %q does not get issuer %s: %v", current, want.Issuer.SKI(), err)
@@ -217,13 +224,15 @@ func TestSecretsUnderAParent(t *testing.T) {
 		root, cert := parentCA(t)
 		k := open(t, secretsConfig(t, cert))
 		der := pkitest.Must(k.Requests.ForAdmin(t.Context(), "test", "", false))
-		if err := k.Importer.Import(t.Context(), "test", []*x509.Certificate{answer(t, root, der, 7*oneDay)}); err != nil {
+		chain := []*x509.Certificate{answer(t, root, der, 7*oneDay)}
+		if err := k.Importer.Import(t.Context(), "test", chain); err != nil {
 			t.Fatal(err)
 		}
 		check := func(lifetime time.Duration, why string) {
 			t.Helper()
 			reconcileSecrets(t, k)
-			if got, s := signSecret(t, k); (time.Until(got.NotAfter)-lifetime).Abs() > 3*time.Hour || !strings.Contains(s.Limit, why) {
+			got, s := signSecret(t, k)
+			if (time.Until(got.NotAfter)-lifetime).Abs() > 3*time.Hour || !strings.Contains(s.Limit, why) {
 				t.Errorf("got %s, because %s; want %s, because of %q", time.Until(got.NotAfter), s.Limit, lifetime, why)
 			}
 		}

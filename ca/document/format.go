@@ -31,7 +31,8 @@ func (d *Document) checkFormat() error {
 		return fmt.Errorf("%s needs state format %d, and the state has format %d; run `chancery state upgrade`",
 			what, format, d.Format)
 	}
-	if d.Format < FormatSecrets && slices.ContainsFunc(d.Logs, func(l LogState) bool { return !l.SecretsUntil.IsZero() }) {
+	signedSecrets := func(l LogState) bool { return !l.SecretsUntil.IsZero() }
+	if d.Format < FormatSecrets && slices.ContainsFunc(d.Logs, signedSecrets) {
 		return needs("a certificate in a Secret", FormatSecrets)
 	}
 	signsSecrets := func(a Authority) bool { return a.State == StateSecrets }

@@ -11,8 +11,9 @@ import (
 
 // A lost issuance log matters until the last certificate in it has expired. The replica's status record may be lost
 // with the log, and the profile may have changed since, so neither can tell when that is. A replica whose certificates
-// can last longer than ca.DefaultMaxTTL therefore records that lifetime in its LogState, before it signs. One that signs
-// for Secrets records their last expiry instead, so that the loss of any other replica does not matter for 90 days.
+// can last longer than ca.DefaultMaxTTL therefore records that lifetime in its LogState, before it signs. One that
+// signs for Secrets records their last expiry instead, so that the loss of any other replica does not matter for 90
+// days.
 
 // lastSignature is a margin for clocks that differ. A replica may seem to have signed this long after it was declared
 // dead, or after it changed its profile.

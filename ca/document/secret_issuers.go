@@ -8,9 +8,9 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// A certificate in a Secret lasts up to 90 days, which is longer than the issuer of SVIDs should. A further issuer under
-// each root therefore signs those certificates, in the state StateSecrets. It is Wanted until its CRL is distributed.
-// When it stops signing, it becomes an ordinary retiring issuer, whose CRL lasts as long as any leaf can.
+// A certificate in a Secret lasts up to 90 days, which is longer than the issuer of SVIDs should. A further issuer
+// under each root therefore signs those certificates, in the state StateSecrets. It is Wanted until its CRL is
+// distributed. When it stops signing, it becomes an ordinary retiring issuer, whose CRL lasts as long as any leaf can.
 
 // FormatSecrets is the first format with StateSecrets. Earlier releases would sign no CRL for such an issuer.
 const FormatSecrets = 15

@@ -120,7 +120,7 @@ var Lints = []Lint{
 		client := s.RequestedOnlyUsage != x509.ExtKeyUsageServerAuth
 		wrongUsages := s.ServerAuth != server || s.ClientAuth != client || s.OtherUsages > 0
 		if !s.CA && wrongUsages {
-			return errors.New("serverAuth and clientAuth should be set, or the one that was requested, and nothing else")
+			return errors.New("serverAuth and clientAuth should be set, or the requested one, and nothing else")
 		}
 		return nil
 	}},

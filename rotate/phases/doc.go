@@ -63,7 +63,7 @@
 //
 //	replicas    servers: every live replica has applied the phase's document, so none serves the old bundle
 //	consumers   agents, proxies and clients: every live replica's record covers the phase, and no consumer lags
-//	secrets     readers of cert-manager's Secrets: each ca.crt has the new root, and so has each caBundle with the old one
+//	secrets     readers of Secrets: each ca.crt has the new root, and so has each caBundle with the old one
 //	stragglers  consumers known only to a dead replica: its certificates have expired
 //	readers     readers of published roots: Evidence.Floor has passed since all replicas and copies had the roots;
 //	            programs that poll files: Evidence.Polling has passed since the last unconfirmed files had them
@@ -129,6 +129,6 @@
 // are declared late, replaced files whose key is kept or lost, holds for failures, and undo. TestMutants checks that
 // the model detects a defect in each of those. TestInvariants4And5AcrossAHierarchy and TestMutantsOfAHierarchy do the
 // same for a parent with one or two downstream CAs, with late messages, partitions, deadlines and successive rotations.
-// They also check that a downstream CA can catch up from every state. The models have no Linkerd proxies, SPIRE, probes,
-// Secrets or expiring issuers, which have separate tests.
+// They also check that a downstream CA can catch up from every state. The models have no Linkerd proxies, SPIRE,
+// probes, Secrets or expiring issuers, which have separate tests.
 package phases

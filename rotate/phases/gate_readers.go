@@ -149,8 +149,8 @@ func (rg *readersGate) hasUnconfirmedFiles() bool {
 }
 
 // recordSpread sets Rotation.Spread once the readers can get what the phase requires, and reports whether it changed s.
-// The document keeps that time, so renewals, new consumers and restarts do not move it. Only files and Secrets that turn
-// out to lag clear it.
+// The document keeps that time, so renewals, new consumers and restarts do not move it. Only files and Secrets that
+// turn out to lag clear it.
 func (rg *readersGate) recordSpread(s *document.DomainState, gates []Gate) bool {
 	passed := func(name string) bool {
 		return slices.ContainsFunc(gates, func(g Gate) bool { return g.Name == name && g.Passed })

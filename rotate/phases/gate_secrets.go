@@ -20,8 +20,8 @@ type Secrets interface {
 type SecretsReport struct {
 	Total, Lagging int
 	Waits          []wait.Wait // a sample of what lags, beginning with what needs action; empty if nothing does
-	// Outdated is set if some Secret or caBundle has yet to change, and is not merely unknown for a moment. The wait for
-	// their readers must then start again.
+	// Outdated is set if some Secret or caBundle has yet to change, and is not merely unknown for a moment. The wait
+	// for their readers must then start again.
 	Outdated bool
 	// Responding is set while cert-manager makes progress, and so may finish within seconds.
 	Responding bool

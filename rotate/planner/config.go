@@ -46,10 +46,11 @@ type Config struct {
 	// Propagation is how long roots published in Kubernetes take to reach pods. It raises Floor, unless the old root
 	// is stolen or has a deadline.
 	Propagation time.Duration
-	// SecretPropagation is how long a changed Secret takes to reach its readers. It raises Floor in the same way, but only
-	// in a rotation of the root, and only if there are Secrets.
+	// SecretPropagation is how long a changed Secret takes to reach its readers. It raises Floor in the same way, but
+	// only in a rotation of the root, and only if there are Secrets.
 	SecretPropagation time.Duration
-	// MigrationFloor raises Floor in a migration, for the policies and secure naming that must name the new domain first.
+	// MigrationFloor raises Floor in a migration, for the policies and secure naming that must name the new domain
+	// first.
 	MigrationFloor time.Duration
 	// AwaitsPolling is set if no admin has decided on Floor. Programs that poll their files then get their own wait.
 	AwaitsPolling bool

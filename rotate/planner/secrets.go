@@ -1,6 +1,7 @@
 package planner
 
 import (
+	"slices"
 	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
@@ -42,6 +43,15 @@ func (rd *Readers) secretWaits(q Request, now time.Time) (f foreseen) {
 	return f
 }
 
+// secretNotes counts the Secrets for a plan.
+func (rd *Readers) secretNotes(q Request) []string {
+	if !rd.changesSecrets(q) {
+		return nil
+	}
+	return []string{"cert-manager renews " + text.Count(rd.config.Secrets.Count(), "Secret") +
+		" three times: for both roots, for a certificate under the new root, and for the new root alone"}
+}
+
 // planSecrets adds the renewals of Secrets to the planned phases.
 func (rd *Readers) planSecrets(all []PlannedPhase, q Request, now time.Time) {
 	for _, w := range rd.secretWaits(q, now) {
@@ -50,7 +60,7 @@ func (rd *Readers) planSecrets(all []PlannedPhase, q Request, now time.Time) {
 			if string(p.Phase) != w.Phase || w.Lasts == 0 {
 				continue
 			}
-			p.WaitsFor = append(p.WaitsFor[:len(p.WaitsFor):len(p.WaitsFor)], w.Why)
+			p.WaitsFor = append(slices.Clip(p.WaitsFor), w.Why)
 			if p.Phase == document.PhaseDistribute {
 				p.Least = max(p.Least, rd.floorOf(q).length)
 			}

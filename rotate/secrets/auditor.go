@@ -39,7 +39,8 @@ func (a *leftAuditor) record(r *document.Rotation, left func() []string) {
 		a.config.Logger.Warn("the rotation proceeds without these Secrets", "rotation", r.ID, "certificates", chunk)
 		a.config.Log.AppendAsync(audit.Record{
 			Event: audit.Admin, Actor: audit.ServerActor(a.config.Replica.ReplicaName()),
-			Detail: fmt.Sprintf("rotation %s goes on in phase %s without: %s", r.ID, r.Phase, strings.Join(chunk, "; ")),
+			Detail: fmt.Sprintf("rotation %s goes on in phase %s without: %s", r.ID, r.Phase,
+				strings.Join(chunk, "; ")),
 		})
 	}
 }

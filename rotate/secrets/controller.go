@@ -88,7 +88,8 @@ func New(c Config) *Controller {
 
 // Run follows the Secrets until ctx is canceled.
 func (k *Controller) Run(ctx context.Context) error {
-	loop := task.Loop{Changed: task.Signals{k.config.Cluster.Changed, k.config.Replica.NextDocument}, Spacing: busyEvery}
+	changed := task.Signals{k.config.Cluster.Changed, k.config.Replica.NextDocument}
+	loop := task.Loop{Changed: changed, Spacing: busyEvery}
 	return loop.RunTimed(ctx, func(ctx context.Context) (time.Duration, error) {
 		if k.reconcile(ctx, time.Now()) {
 			return busyEvery, nil
@@ -131,7 +132,8 @@ func (k *Controller) reconcile(ctx context.Context, now time.Time) (more bool) {
 			return true
 		}
 		open++
-		err := k.config.Cluster.Renew(ctx, x.Certificate, "Chancery", "Chancery renews it, because "+string(x.need.reason))
+		message := "Chancery renews it, because " + string(x.need.reason)
+		err := k.config.Cluster.Renew(ctx, x.Certificate, "Chancery", message)
 		k.progress.triggered(x.UID, x.need, err, time.Now())
 		if err != nil {
 			err = fmt.Errorf("certificate %s: %w", x.Key(), err)

@@ -221,7 +221,8 @@ func obstacle(c *certmanager.Certificate, lacks string, overrulesOwner bool, now
 	renewNow := fmt.Sprintf("renew it with `cmctl renew -n %s %s`", c.Namespace, c.Name)
 	switch at, allowed := c.NextRenewal(now); {
 	case !allowed:
-		return stuck(c, lacks, "its owner allows no renewal", "ask its owner to change spec.renewal, or to "+renewNow), true
+		return stuck(c, lacks, "its owner allows no renewal",
+			"ask its owner to change spec.renewal, or to "+renewNow), true
 	case at.After(now):
 		w := waitFor(c, lacks+", and its next renewal window opens at "+text.Time(at),
 			"let that time pass, or ask its owner to "+renewNow)
@@ -255,7 +256,7 @@ func bundleWait(b *certmanager.Bundle, follows bool, expected time.Time) wait.Wa
 	w.Why = w.Who + ": lacks the new root"
 	w.Remedy = "add the roots of `chancery authority show -o pem` to it"
 	if b.FromCertificate != "" || b.FromSecret != "" {
-		w.Remedy = "check that cert-manager's cainjector runs, and that the Secret from which it injects has the new root"
+		w.Remedy = "check that cainjector runs, and that the Secret from which it injects has the new root"
 	}
 	if follows {
 		w.Expected = expected

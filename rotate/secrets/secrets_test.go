@@ -83,10 +83,12 @@ func newFixture(t *testing.T, reason document.Reason) *fixture {
 // add adds a Certificate whose Secret has only the old root.
 func (f *fixture) add(namespace, name string) *certmanager.Certificate {
 	c := &certmanager.Certificate{
-		Namespace: namespace, Name: name, UID: namespace + name, Content: certmanager.Issued, Secret: &certmanager.Secret{
+		Namespace: namespace, Name: name, UID: namespace + name, Content: certmanager.Issued,
+		Secret: &certmanager.Secret{
 			ID:     pkitest.Must(ca.SecretID(catest.Domain, namespace, name)),
 			Serial: big.NewInt(int64(len(f.snapshot.Certificates) + 1)), IssuerKeyID: f.issuer.SubjectKeyId,
-			NotAfter: time.Now().Add(ca.LeafTTLLimit), Chain: []*x509.Certificate{f.issuer}, Roots: []*x509.Certificate{f.old},
+			NotAfter: time.Now().Add(ca.LeafTTLLimit), Chain: []*x509.Certificate{f.issuer},
+			Roots: []*x509.Certificate{f.old},
 		},
 	}
 	f.snapshot.Certificates = append(f.snapshot.Certificates, c)
@@ -143,7 +145,8 @@ func TestRenewalsArePaced(t *testing.T) {
 		if report.Lagging != 2*maxOpen || report.Total != 1200 || len(report.Waits) != maxWaits {
 			t.Fatalf("%d of %d lag, with %d waits", report.Lagging, report.Total, len(report.Waits))
 		}
-		if w := report.Waits[0]; !strings.Contains(w.Why, "needs action") || !strings.Contains(w.Command, "--certificate stalls/c0") {
+		w := report.Waits[0]
+		if !strings.Contains(w.Why, "needs action") || !strings.Contains(w.Command, "--certificate stalls/c0") {
 			t.Errorf("got %+v", w)
 		}
 		if f.skip(wait.Certificate("stalls")); f.waits() != nil {
@@ -172,7 +175,8 @@ func TestOwnersDecideUnlessAKeyIsStolen(t *testing.T) {
 			revoked.Secret.Serial = big.NewInt(99)
 			f.run(t, 9*time.Minute)
 			_, foreseen := f.Evidence.Foresee(true, theft, time.Now())
-			if want := map[bool]int{false: 1, true: 3}[theft]; len(f.triggers) != want || f.triggers["a/revoked"] != 1 ||
+			want := map[bool]int{false: 1, true: 3}[theft]
+			if len(f.triggers) != want || f.triggers["a/revoked"] != 1 ||
 				len(f.waits()) != 3-want || (len(foreseen) == 0) != theft {
 				t.Errorf("%s: triggered %v, waits for %q, and foresees %v", reason, f.triggers, f.waits(), foreseen)
 			}
@@ -234,8 +238,14 @@ func TestWhatHoldsDistribute(t *testing.T) {
 	}{
 		"a current Secret": {func(*fixture, *certmanager.Certificate) {}, false},
 		"a signed request": {func(f *fixture, c *certmanager.Certificate) { c.Next = lagging(f) }, true},
-		"unknown contents": {func(_ *fixture, c *certmanager.Certificate) { c.Content, c.Secret = certmanager.Unknown, nil }, true},
-		"no Secret yet":    {func(_ *fixture, c *certmanager.Certificate) { c.Content, c.Secret = certmanager.Empty, nil }, false},
+		"unknown contents": {func(_ *fixture, c *certmanager.Certificate) {
+			c.Content = certmanager.Unknown
+			c.Secret = nil
+		}, true},
+		"no Secret yet": {func(_ *fixture, c *certmanager.Certificate) {
+			c.Content = certmanager.Empty
+			c.Secret = nil
+		}, false},
 		"an expired Secret": {func(f *fixture, c *certmanager.Certificate) {
 			c.Secret = lagging(f)
 			c.Secret.NotAfter = time.Now().Add(-time.Second)
@@ -245,8 +255,12 @@ func TestWhatHoldsDistribute(t *testing.T) {
 			f.revoked = revocation.NewSet([]string{c.Secret.ID.String()}, nil, true)
 			f.state().Revocations = document.Revocations{{}}
 		}, false},
-		"an unreadable cluster":                   {func(f *fixture, _ *certmanager.Certificate) { f.snapshot.Err = os.ErrPermission }, true},
-		"a cluster without cert-manager":          {func(f *fixture, _ *certmanager.Certificate) { f.snapshot = certmanager.Snapshot{Absent: true} }, false},
+		"an unreadable cluster": {func(f *fixture, _ *certmanager.Certificate) {
+			f.snapshot.Err = os.ErrPermission
+		}, true},
+		"a cluster without cert-manager": {func(f *fixture, _ *certmanager.Certificate) {
+			f.snapshot = certmanager.Snapshot{Absent: true}
+		}, false},
 		"a pasted caBundle":                       {bundle(certmanager.Bundle{}), true},
 		"a caBundle from a copy of the roots":     {bundle(certmanager.Bundle{FromSecret: "a/b"}), true},
 		"a caBundle of a deleted Certificate":     {bundle(certmanager.Bundle{FromCertificate: "a/b"}), false},

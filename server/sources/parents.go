@@ -66,8 +66,8 @@ func OpenParents(
 		c.Parent = followedParent{client: followed, stream: stream}
 		return &Renewer{renewal.New(c), nil, followed, stream, vaultCredentials(nil, previous)}, nil
 	}
-	// With cfssl, the profile sets the lifetime. Another Chancery waits in its own rotations for each issuer that it has
-	// signed, so a long one would lengthen its wait for this CA.
+	// With cfssl, the profile sets the lifetime. Another Chancery waits in its own rotations for each issuer that it
+	// has signed, so a long one would lengthen its wait for this CA.
 	if current.lifetime > 0 && current.kind != "chancery" {
 		e.Authority.SecretRenewer.UseParent(parent.signFor)
 	}

@@ -75,8 +75,10 @@ func (s *sim) distrusts() map[distrust]bool {
 	}
 	for _, c := range s.family() {
 		for _, x := range c.certificates() {
-			if x.Mounted != nil && errors.Is((&world.Secret{Roots: x.CABundle}).Trusts(x.Mounted.Chain), world.ErrUnknownRoot) {
-				all[distrust{"its caBundle", "Secret " + x.Key() + " of " + c.Name, world.ErrUnknownRoot.Error()}] = false
+			bundle := &world.Secret{Roots: x.CABundle}
+			if x.Mounted != nil && errors.Is(bundle.Trusts(x.Mounted.Chain), world.ErrUnknownRoot) {
+				name := "Secret " + x.Key() + " of " + c.Name
+				all[distrust{"its caBundle", name, world.ErrUnknownRoot.Error()}] = false
 			}
 		}
 	}
@@ -103,8 +105,9 @@ func (s *sim) secretsMayBreak() bool {
 			return r.Reason == "compromised" && (r.Outcome == "" || time.Since(r.PhaseSince) < recoveryLag)
 		})
 	}
+	exceptions := []string{"override", skippedSecret, "deadline", "lost authority"}
 	return s.replacing != nil || s.strict || slices.ContainsFunc(s.family(), theft) ||
-		slices.ContainsFunc([]string{"override", skippedSecret, "deadline", "lost authority", "wrong clock"}, s.inWindow)
+		slices.ContainsFunc(exceptions, s.inWindow) || slices.ContainsFunc(s.family(), s.mistimedCA)
 }
 
 // observeSecrets runs cert-manager, and checks that Secrets and workloads accept each other. A Secret is mended only by
@@ -161,9 +164,10 @@ func (s *sim) checkSecretsAfterRotation(c *site) {
 	if s.disturbed(c) || s.secretsMayBreak() || c.parent != nil { // a cluster keeps the roots that its parent lists
 		return
 	}
+	isOld := func(root *x509.Certificate) bool { return idOf(root) == last.FromRoot }
 	for _, x := range c.certificates() {
 		if x.Stored != nil && world.Valid(x.Stored.Chain[0]) && !s.leftAsRevoked(x.Stored) &&
-			slices.ContainsFunc(x.Stored.Roots, func(root *x509.Certificate) bool { return idOf(root) == last.FromRoot }) {
+			slices.ContainsFunc(x.Stored.Roots, isOld) {
 			s.fail("secrets: removed root", "Secret %s of %s has root %.6s after rotation %s", x.Key(), c.Name,
 				last.FromRoot, last.ID)
 		}

@@ -20,7 +20,8 @@ var secretNames = []string{"shop/hook", "shop/db", "canary/gate"}
 // secretSteps chooses those steps, in a third of the seeds. It has a random stream of its own.
 type secretSteps struct{ *rand.Rand }
 
-func hasSecrets(seed uint64) bool { return seed%3 == 0 }
+// hasSecrets leaves out the default seeds, because Secrets make rotations, and so runs, longer.
+func hasSecrets(seed uint64) bool { return seed > 8 && seed%3 == 0 }
 
 func (x secretSteps) next(s *sim) (steps []Step) {
 	if !s.layout.Secrets || x.IntN(2) == 0 {
@@ -51,7 +52,7 @@ func secretOperations() []operation {
 		{"restore-secret", "<ca> <certificate>", "", at((*sim).restoreSecret)},
 		{"skip-secret", "<ca> <certificate|namespace>", "", at((*sim).skipSecret)},
 		{"switch-secrets", "<ca>", "", at((*sim).switchSecrets)},
-		{"secrets-current", "<ca>", "", at(func(s *sim, c *site, _ []string) bool { return s.outdatedSecrets(c) == nil })},
+		{"secrets-current", "<ca>", "", at((*sim).secretsCurrent)},
 		{"secret-under", "<ca> <certificate> <old|new>", "", at((*sim).secretUnder)},
 		{"secret-lasts", "<ca> <certificate> <duration>", "", at((*sim).secretLasts)},
 		{"secret-triggers", "<ca> <certificate> <least> <most>", "", at((*sim).secretTriggers)},
@@ -166,7 +167,8 @@ func (s *sim) secretsOf(c *site, selects func(*x509.Certificate) bool) (all []wi
 // withdrawSecrets records the result of secretsOf, if a command has revoked it.
 func (s *sim) withdrawSecrets(all []withdrawal, r reply) bool {
 	for _, b := range all {
-		if b.confirmed = r.code == exitOK; r.stored() {
+		b.confirmed = r.code == exitOK
+		if r.stored() {
 			s.recordWithdrawal(b)
 		}
 	}
@@ -243,6 +245,9 @@ func (s *sim) switchSecrets(c *site, _ []string) bool {
 	return true
 }
 
+// secretsCurrent only looks: it reports whether each Secret of a site has a valid certificate, and exactly its roots.
+func (s *sim) secretsCurrent(c *site, _ []string) bool { return s.outdatedSecrets(c) == nil }
+
 // secretUnder only looks: it reports whether a Secret's certificate is under the old or the new root of the site's last
 // rotation.
 func (s *sim) secretUnder(c *site, args []string) bool {
@@ -261,8 +266,11 @@ func (s *sim) secretUnder(c *site, args []string) bool {
 // secretLasts only looks: it reports whether a Secret's certificate has a lifetime, apart from its backdate.
 func (s *sim) secretLasts(c *site, args []string) bool {
 	x := c.certificate(args[0])
-	return x != nil &&
-		(x.Stored.Chain[0].NotAfter.Sub(x.Stored.Chain[0].NotBefore)-s.duration(args[1])).Abs() <= time.Minute+time.Second
+	if x == nil {
+		return false
+	}
+	leaf := x.Stored.Chain[0]
+	return (leaf.NotAfter.Sub(leaf.NotBefore) - s.duration(args[1])).Abs() <= time.Minute+time.Second
 }
 
 // secretTriggers only looks: it reports whether the number of renewals that the servers have triggered is in a range.

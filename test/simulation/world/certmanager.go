@@ -17,6 +17,7 @@ import (
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/revocation"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/notify"
 	"github.com/chancery-project/chancery/internal/task"
 	"github.com/chancery-project/chancery/kube/certmanager"
@@ -26,7 +27,8 @@ import (
 const (
 	// SecretLifetime is the longest lifetime of a certificate in a Secret.
 	SecretLifetime = 40 * time.Minute
-	// KubeletDelay is how long a changed Secret takes to reach a program, and secretPropagation what servers allow for it.
+	// KubeletDelay is how long a changed Secret takes to reach a program, and secretPropagation what servers allow for
+	// it.
 	KubeletDelay      = 20 * time.Second
 	secretPropagation = 30 * time.Second
 )
@@ -34,7 +36,8 @@ const (
 // CertManager is a model of a cluster with cert-manager, its cainjector and a kubelet. It stands in for the servers'
 // watch and their signer, so that they run the real issuers of Secrets and the real package rotate/secrets.
 //
-// As in cert-manager, a Secret changes only by a renewal, which begins after two thirds of the lifetime or by a trigger.
+// As in cert-manager, a Secret changes only by a renewal, which begins after two thirds of the lifetime or by a
+// trigger.
 type CertManager struct {
 	// Down stops cert-manager's controllers. Unreachable cuts the servers off from the API server.
 	Down, Unreachable Switch
@@ -189,7 +192,8 @@ func (m *CertManager) Snapshot() *certmanager.Snapshot {
 			}
 			s.Certificates = append(s.Certificates, seen)
 			s.Bundles = append(s.Bundles, &certmanager.Bundle{
-				Kind: "ValidatingWebhookConfiguration", Name: c.Name, Roots: c.CABundle, FromCertificate: c.Key(), Source: seen,
+				Kind: "ValidatingWebhookConfiguration", Name: c.Name, Roots: c.CABundle,
+				FromCertificate: c.Key(), Source: seen,
 			})
 		}
 	})
@@ -214,18 +218,21 @@ func (m *CertManager) Renew(_ context.Context, seen *certmanager.Certificate, _,
 
 // Sign answers the requests while a server is the leader, until ctx is canceled.
 func (m *CertManager) Sign(ctx context.Context, a *authority.Manager, revocations revocation.Source) error {
-	return task.Loop{Every: 3 * time.Second, Changed: task.Signals{m.Changed}}.Run(ctx, task.Do(func() {
-		if !a.IsLeader() || m.Unreachable.Get() != Working || m.Down.Get() != Working {
-			return
-		}
+	return task.Loop{Changed: task.Signals{m.Changed}}.RunTimed(ctx, func(ctx context.Context) (time.Duration, error) {
 		var asking []*Certificate
 		m.View(func(all []*Certificate) {
-			asking = slices.DeleteFunc(slices.Clone(all), func(c *Certificate) bool { return !c.Issuing || c.signed != nil })
+			asking = collect.Filter(all, func(c *Certificate) bool { return c.Issuing && c.signed == nil })
 		})
-		for _, c := range asking {
-			m.answer(ctx, c, a, revocations)
+		if len(asking) == 0 {
+			return task.Never, nil
 		}
-	}))
+		for _, c := range asking {
+			if a.IsLeader() && m.Unreachable.Get() == Working && m.Down.Get() == Working {
+				m.answer(ctx, c, a, revocations)
+			}
+		}
+		return 3 * time.Second, nil
+	})
 }
 
 // answer signs or refuses a request. After a transient error, the request stays pending.

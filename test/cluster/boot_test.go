@@ -108,8 +108,8 @@ func (n *node) powerOn() {
 		exec nsenter -t "$1" -m unshare --net --mount --pid --uts --ipc --cgroup --kill-child "${@:2}"`
 	root := process.Root(n)
 	n.console, err = process.Launch(process.Config{
-		Name: n.name(), Path: "bash", Env: append([]string{"PODS=" + n.pods}, nodeEnv...),
-		Log: n.owner.TempDir() + "/console.log",
+		Name: n.name(), Path: "bash", Log: n.owner.TempDir() + "/console.log",
+		Env: append([]string{"PODS=" + n.pods, "KUBELET_SYNC=" + os.Getenv("KUBELET_SYNC")}, nodeEnv...),
 		Args: []string{"-c", enter, n.cgroup, strconv.Itoa(n.disksPID), "bash", root + "/test/cluster/testdata/enter.sh",
 			strconv.Itoa(n.number), toolsDir(n), n.disks, n.images, n.source},
 	})

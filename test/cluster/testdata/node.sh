@@ -78,6 +78,7 @@ failSwapOn: false
 localStorageCapacityIsolation: false
 evictionHard: {nodefs.available: "0%", imagefs.available: "0%"}
 imageGCHighThresholdPercent: 100
+syncFrequency: ${KUBELET_SYNC:-1m}
 clusterDomain: cluster.local
 clusterDNS: [$control]
 X

@@ -29,7 +29,7 @@ var (
 )
 
 func TestTheManualIsShort(t *testing.T) {
-	const mostPages = 55
+	const mostPages = 56
 	count := 0
 	for path := range pages(t) {
 		if strings.HasPrefix(path, "docs/") && !lookUpTable.MatchString(path) {

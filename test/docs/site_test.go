@@ -15,20 +15,21 @@ func TestSearchFindsAnswers(t *testing.T) {
 	const mostPages = 3
 	all := pages(t)
 	for query, answer := range map[string]string{
-		"pod dns name":       "docs/traffic/naming.md",
-		"nginx files":        "docs/identities/files.md",
-		"backup restore":     "docs/operate/recovery.md",
-		"server is down":     "docs/operate/troubleshoot.md",
-		"monitor hosts":      "docs/install/production.md",
-		"longer certificate": "docs/install/production.md",
-		"upgrade hosts":      "docs/install/production.md",
-		"two servers":        "docs/install/production.md",
-		"ci job":             "docs/identities/attestation.md",
-		"github actions":     "docs/identities/attestation.md",
-		"team":               "docs/operate/admin.md",
-		"laptop":             "docs/identities/attestation.md",
-		"python":             "docs/identities/use-an-identity.md",
-		"java":               "docs/identities/use-an-identity.md",
+		"pod dns name":         "docs/traffic/naming.md",
+		"nginx files":          "docs/identities/files.md",
+		"backup restore":       "docs/operate/recovery.md",
+		"server is down":       "docs/operate/troubleshoot.md",
+		"monitor hosts":        "docs/install/production.md",
+		"longer certificate":   "docs/install/production.md",
+		"upgrade hosts":        "docs/install/production.md",
+		"two servers":          "docs/install/production.md",
+		"cert-manager webhook": "docs/identities/secrets.md",
+		"ci job":               "docs/identities/attestation.md",
+		"github actions":       "docs/identities/attestation.md",
+		"team":                 "docs/operate/admin.md",
+		"laptop":               "docs/identities/attestation.md",
+		"python":               "docs/identities/use-an-identity.md",
+		"java":                 "docs/identities/use-an-identity.md",
 	} {
 		var found []string
 		for name, p := range all {

@@ -179,7 +179,8 @@ func (s *secretsTest) rotation(n *node) {
 	if s.finish(n, "rotate").Equal(old) {
 		n.Error("the old root is left")
 	}
-	n.Log(n.sh("kubectl chancery status")) // a retired root in a caBundle is only advice
+	awaitHealthy(n) // a retired root in a caBundle is only advice
+	n.Log(n.sh("kubectl chancery status"))
 }
 
 // rollback goes back when a Secret already has a leaf under the new root.

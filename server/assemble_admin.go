@@ -14,6 +14,7 @@ import (
 	"github.com/chancery-project/chancery/server/adminapi"
 	"github.com/chancery-project/chancery/server/adminapi/operator"
 	"github.com/chancery-project/chancery/server/adminapi/remote"
+	"github.com/chancery-project/chancery/server/adminapi/secrethealth"
 )
 
 // assembleAdmin opens the status, the reloads and the admin API, and the relay by which other replicas reach that.
@@ -32,6 +33,8 @@ func (s *Server) assembleAdmin() {
 	s.Reloader = &Reloader{
 		state: state, federation: s.federation, access: s.access, siblings: d.Siblings().Set(), listeners: &s.listeners,
 	}
+	s.inspection.DeniedNames = s.names.DeniedTo
+	secrets, secretChecks := s.openSecretHealth()
 	declareLimits(state.registry, state.authority.Document)
 	s.report = adminapi.NewReporter(adminapi.ReportConfig{
 		Domain: state.domain, MaxTTL: c.profile.MaxTTL(), Parented: c.Sources.HasParent(), Authority: state.authority,
@@ -40,7 +43,7 @@ func (s *Server) assembleAdmin() {
 		Server: &healthSources{
 			readiness: &s.readiness, own: state.own, distributor: d, replicas: s.replicas, logs: state.logs,
 			rotations: s.rotations, federation: s.federation, clusters: s.clusters, metrics: state.registry,
-			extensions: s.hooks.Health, checks: s.checks(),
+			extensions: s.hooks.Health, checks: append(s.checks(), secretChecks...),
 		},
 	})
 	s.examiner = &examiner{
@@ -48,6 +51,7 @@ func (s *Server) assembleAdmin() {
 		recordRead: state.reads.Record,
 	}
 	s.adminAPI = s.adminServices()
+	s.adminAPI.More[&adminv1.Secrets_ServiceDesc] = secrets
 	// chancery.v1.Operator builds on the other admin RPCs.
 	service := operator.New(operator.Config{
 		ActorOf: access.ActorOf, RecordRead: state.reads.Record, Admin: s.adminAPI,
@@ -61,7 +65,20 @@ func (s *Server) assembleAdmin() {
 	s.access.scopes.Rules = s.services.ScopeRules
 }
 
-// adminServices returns the admin API without chancery.v1.Operator.
+// openSecretHealth returns the admin service about Secrets, and their checks. There are none without certManager.
+func (s *Server) openSecretHealth() (adminv1.SecretsServer, []health.Check) {
+	state := s.state
+	ca := secrethealth.CA{Domain: state.domain, Document: state.authority.Document, Current: state.authority.CurrentDomain}
+	if s.certificates == nil {
+		return secrethealth.Service{CA: ca}, nil
+	}
+	monitor := secrethealth.NewMonitor(ca, s.certificates, s.distributor)
+	state.registry.MustRegister(monitor)
+	s.services.Components = append(s.services.Components, monitor.Run)
+	return monitor, []health.Check{monitor.Problems, s.certIssuer.Problems}
+}
+
+// adminServices returns the admin API without chancery.v1.Operator and chancery.v1.Secrets.
 func (s *Server) adminServices() adminapi.Service {
 	state := s.state
 	more := map[*grpc.ServiceDesc]any{

@@ -1,8 +1,15 @@
 package server
 
-import "github.com/chancery-project/chancery/health"
+import (
+	"slices"
 
-// checks lists every function that contributes findings to the status. Findings of equal severity keep this order.
+	"github.com/chancery-project/chancery/csr/dnsnames"
+	"github.com/chancery-project/chancery/health"
+	"github.com/chancery-project/chancery/internal/collect"
+)
+
+// checks lists the functions that contribute findings to the status, before those of openSecretHealth. Findings of
+// equal severity keep this order.
 func (s *Server) checks() (all []health.Check) {
 	state := s.state
 	extensions := s.hooks.Checks
@@ -45,6 +52,7 @@ func (s *Server) checks() (all []health.Check) {
 	add(func() []health.Finding { return fileProblems(state, s.clusters, s.machines, s.hooks.InvalidFiles) },
 		s.checker.CredentialProblems, s.federation.Problems, s.bundleKeys.Problems,
 		func() []health.Finding { return sharedNameProblems(state, s.names) },
+		func() []health.Finding { return deniedNameProblems(s.names.Denied()) },
 		s.jwt.Problems,
 		func() []health.Finding { return theftProblems(state) },
 		func() []health.Finding { return ambiguousIDProblems(state) },
@@ -57,4 +65,13 @@ func (s *Server) checks() (all []health.Check) {
 		func() []health.Finding { return chainProblems(state, s.distributor.Siblings().Set()) },
 		func() []health.Finding { return unsupportedAgents(s.distributor.Agents()) })
 	return all
+}
+
+// deniedNameProblems reports the first name that each pod is denied.
+func deniedNameProblems(denied []dnsnames.DeniedName) []health.Finding {
+	denied = slices.CompactFunc(denied, func(a, b dnsnames.DeniedName) bool {
+		return a.Cluster == b.Cluster && a.Namespace == b.Namespace && a.Pod == b.Pod
+	})
+	cases := collect.Map(denied, func(d dnsnames.DeniedName) string { return d.Namespace + "/" + d.Pod + ": " + d.Detail })
+	return health.Warn("dns-name.denied", "some pods", "do not get all their DNS names", cases...)
 }

@@ -29,6 +29,9 @@ type Answer struct {
 	Parent      *adminv1.ParentConnection // nil unless the CA follows one
 	ClustersErr error
 
+	Secrets    *adminv1.SecretSurvey // nil if it was not asked, or SecretsErr is set
+	SecretsErr error
+
 	Workloads *WorkloadsAnswer
 	Findings  []health.Finding // the replica's own
 }
@@ -46,6 +49,7 @@ type Installation struct {
 	Parent   *Parent          `json:"parent,omitempty"`   // nil unless the CA follows one
 
 	Workloads *Workloads `json:"workloads,omitempty"` // see AssessWorkloads
+	Secrets   *Secrets   `json:"secrets,omitempty"`   // nil without certManager
 
 	Presence       map[string]Presence `json:"presence,omitempty"`       // of each kind that exists
 	AbsentMachines []AbsentMachine     `json:"absentMachines,omitempty"` // by name

@@ -19,7 +19,7 @@ type Report struct {
 	Complete bool          `json:"complete"`
 	Unknown  []string      `json:"unknown"`
 	Checked  []string      `json:"checked,omitempty"` // the checks that doctor ran
-	Advice   []string      `json:"advice,omitempty"`  // what doctor recommends, although nothing is wrong
+	Advice   []string      `json:"advice,omitempty"`  // what is worth doing, although nothing is wrong
 	CA       *health.State `json:"ca,omitempty"`      // absent if unknown
 	Agent    any           `json:"agent,omitempty"`   // set by doctor for an agent
 
@@ -60,7 +60,7 @@ func (r *Report) AddUnknown(what ...string) {
 	r.Complete = r.Complete && len(what) == 0
 }
 
-// Report adds the clusters, the workloads and the replicas' own findings to the result of Assess for the answers.
+// Report adds the clusters, the workloads, the Secrets and the replicas' own findings to the result of Assess.
 func (in *Installation) Report(answers []*Answer) *Report {
 	in.AssessClusters(answers)
 	in.excuseUpgrade(answers)
@@ -70,10 +70,12 @@ func (in *Installation) Report(answers []*Answer) *Report {
 		a.Findings = a.Workloads.WithoutCovered(a.Findings)
 		return a.Workloads
 	}))
+	advice := in.assessSecrets(answers)
 	r := NewReport(append(in.Findings, mergeFindings(answers)...))
 	r.CA = answers[0].State
 	r.Installation = in
 	r.Answers = answers
+	r.Advice = advice
 	r.AddUnknown(in.Unknown...)
 	return r
 }

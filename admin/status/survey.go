@@ -84,8 +84,8 @@ func (s Surveyor) Ask(ctx context.Context, all *client.Replicas) (*Report, error
 	return Assess(answers, failures).Report(answers), nil
 }
 
-// askOne collects one replica's answer. If only the survey of its agents, clusters or workloads fails, that error is
-// part of the answer.
+// askOne collects one replica's answer. If only the survey of its agents, clusters, workloads or Secrets fails, that
+// error is part of the answer.
 func (s Surveyor) askOne(ctx context.Context, address string, r *client.Replica) (*Answer, error) {
 	if r.GetScoped() {
 		return nil, ErrScoped // so that a team's status causes no refusal in the audit log
@@ -100,6 +100,7 @@ func (s Surveyor) askOne(ctx context.Context, address string, r *client.Replica)
 	defer wg.Wait()
 	wg.Go(func() { a.Workloads = fetchWorkloads(ctx, r.Conn, s.Timeout) })
 	wg.Go(func() { a.FetchClusters(limited, r.Conn) })
+	wg.Go(func() { a.fetchSecrets(limited, r) })
 	a.Agents, a.AgentsErr = FetchAgents(limited, r.Conn, new(adminv1.SurveyAgentsRequest), largeResponse)
 	if s.Examine != nil {
 		a.Findings, err = s.Examine(ctx, r.Conn, a.State)

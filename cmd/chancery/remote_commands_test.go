@@ -168,6 +168,7 @@ var remoteChanges = []remoteCase{
 func TestEveryCommandWithAnAddressIsRunRemotely(t *testing.T) {
 	covered := []string{"doctor", "whoami", "authority csr", "authority import"} // by the tests below
 	covered = append(covered, "ui", "why")                                       // by their own tests
+	covered = append(covered, "trust prune-bundles")                             // by test/certmanager
 	root := newRoot()
 	for _, c := range slices.Concat(remoteReads, remoteChanges) {
 		cmd, _, _ := root.Find(strings.Fields(c.line))

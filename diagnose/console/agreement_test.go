@@ -149,3 +149,13 @@ func TestAFlagStaysOnOneLine(t *testing.T) {
 		t.Errorf("got %s", got)
 	}
 }
+
+func TestTheOverviewCountsTheCertificatesOfAReplicaWhoseWatchIsCurrent(t *testing.T) {
+	stale := &fakeReplica{Name: "a", Secrets: &adminv1.SecretSurvey{Enabled: true, Counts: map[string]uint32{"current": 9}}}
+	current := &fakeReplica{Name: "b", Secrets: &adminv1.SecretSurvey{
+		Enabled: true, Complete: true, Counts: map[string]uint32{"current": 2, "refused": 1}, Advice: []string{"Prune it."},
+	}}
+	browse(t, stale.serve(t), current.serve(t), (&fakeReplica{Name: "c"}).serve(t))("",
+		"3 Certificates of cert-manager use this CA: 2 current, 1 refused.", "Prune it.")
+	browse(t, stale.serve(t))("", "cannot be counted now")
+}

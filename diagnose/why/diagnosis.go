@@ -40,6 +40,7 @@ func runChecks(r *Report, in *inspection, extensions []Extension) identityState 
 	subject.checkIdentity()
 	subject.checkPodIDs()
 	subject.checkVolumes()
+	subject.checkNames()
 	checkServers(r, in)
 	svids := &svidCheck{report: r, in: in}
 	holders := holderCheck{report: r, in: in, svids: svids, extensions: extensions, revoked: subject.revoked}

@@ -14,7 +14,9 @@
 // possibly a `fix`. For a SPIFFE ID, the command checks the first five holders. For a Deployment or a node, it checks
 // up to 500 pods, and names only those with a `problem` or an `unknown`.
 //
-// The check `volume` names mistakes with a pod's volume, such as a `subPath`.
+// The check `volume` names mistakes with a pod's volume, such as a `subPath`. The check `names` lists the DNS names
+// that a pod is denied. A cert-manager Certificate has the checks `certificate`, `secret`, `request`, `renewal` and
+// `bundle`.
 //
 // After a restart, a server looks up earlier SVIDs in its issuance log. Without that log, they are `unknown` until
 // renewed.

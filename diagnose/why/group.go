@@ -19,12 +19,18 @@ type Subject struct {
 	Name, Cluster string
 	// Deployment is set if the user has said that it is one.
 	Deployment bool
+	// Certificate is set if the user has said that Name is NAMESPACE/NAME of a cert-manager Certificate.
+	Certificate bool
 }
 
-// SubjectOf applies a namespace, which may be empty, to kubectl's forms NAME, pod/NAME and deployment/NAME.
+// SubjectOf applies a namespace, which may be empty, to kubectl's forms NAME, pod/NAME, deployment/NAME and
+// certificate/NAME.
 func SubjectOf(text, namespace, cluster string) (Subject, error) {
 	s := Subject{Name: strings.TrimSpace(text), Cluster: cluster}
 	kind, name, hasKind := strings.Cut(s.Name, "/")
+	if hasKind && isCertificateKind(kind) && namespace != "" {
+		return Subject{Name: namespace + "/" + name, Certificate: true}, nil
+	}
 	// Accept kubectl's longer names of kinds too, such as deployments.apps and pods.
 	switch kind = strings.TrimSuffix(strings.TrimSuffix(kind, ".apps"), "s"); {
 	case namespace == "" || (hasKind && kind == "node"): // the name is already complete
@@ -34,14 +40,20 @@ func SubjectOf(text, namespace, cluster string) (Subject, error) {
 		s.Name = namespace + "/" + name
 		s.Deployment = kind != "pod"
 	default:
-		return s, fmt.Errorf("with -n, give NAME, pod/NAME or deployment/NAME, not %.80q", text)
+		return s, fmt.Errorf("with -n, give NAME, pod/NAME, deployment/NAME or certificate/NAME, not %.80q", text)
 	}
 	return s, nil
 }
 
 // Diagnose diagnoses the pod or machine with the subject's name, as Inspector.Run does. If there is none, it diagnoses
-// each pod of the Deployment or node with that name.
+// each pod of the Deployment or node with that name, or else the Certificate.
 func (s Subject) Diagnose(ctx context.Context, servers *Inspector) (Report, error) {
+	first, name, _ := strings.Cut(s.Name, "/")
+	if s.Certificate {
+		return servers.RunCertificate(ctx, first, name)
+	}
+	// Without a namespace, certificate/NAME may also be a pod in a namespace of that name, which comes first.
+	mayBeCertificate := name != "" && !s.Deployment && isCertificateKind(first)
 	q, err := ParseSubject(s.Name, s.Cluster)
 	var report Report
 	if err == nil && !s.Deployment {
@@ -50,9 +62,13 @@ func (s Subject) Diagnose(ctx context.Context, servers *Inspector) (Report, erro
 		}
 	}
 	group, members, listErr := s.Members(ctx, servers.Replicas)
-	if len(members) == 0 && s.Deployment {
+	switch {
+	case len(members) > 0:
+	case s.Deployment:
 		return report, cmp.Or(listErr, errors.New(group+" has no pods"))
-	} else if len(members) == 0 {
+	case mayBeCertificate:
+		return servers.RunCertificate(ctx, "", name)
+	default:
 		if report.missing && strings.HasPrefix(s.Name, "node/") {
 			report.Summary = plain(group + " does not exist, or has no pods. " + report.Summary)
 		}

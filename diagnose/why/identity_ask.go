@@ -9,8 +9,10 @@ import (
 	"github.com/chancery-project/chancery/admin/client"
 	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/trust"
 )
 
 const (
@@ -58,6 +60,11 @@ func (s *Inspector) RunIdentity(ctx context.Context, subject string) (Report, er
 	ours := lineage.Owns(f.id)
 	if ours {
 		f.names = lineage.NamesOf(document.IdentityPath(f.id))
+	}
+	if id, err := trust.ParseID(f.id); err == nil && ours {
+		if namespace, name, isSecret := ca.SecretOf(id); isSecret {
+			return s.RunCertificate(ctx, namespace, name)
+		}
 	}
 	if err := f.findCertificates(ctx, all, ours); err != nil {
 		return Report{}, err

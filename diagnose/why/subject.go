@@ -160,3 +160,10 @@ func (s *subjectCheck) checkVolumes() {
 		s.report.Add("volume", Problem, fix, "%s", problem)
 	}
 }
+
+// checkNames reports the DNS names that the pod asks for, and is denied.
+func (s *subjectCheck) checkNames() {
+	for _, d := range s.in.pod().GetDeniedNames() {
+		s.report.Add("names", Problem, d.GetRemedy(), "its SVIDs lack a DNS name: %s", d.GetDetail())
+	}
+}

@@ -49,8 +49,8 @@ func (r *Report) printBrief(out io.Writer) {
 	}
 }
 
-// PrintProblems prints the findings, worst first, and what is unknown, or that there are none. It adds the count of
-// workloads, and any advice.
+// PrintProblems prints the findings, worst first, and what is unknown, or that there are none. It adds the counts of
+// workloads and Secrets, and any advice.
 func (r *Report) PrintProblems(out io.Writer) {
 	switch {
 	case len(r.Findings) > 0:
@@ -65,6 +65,9 @@ func (r *Report) PrintProblems(out io.Writer) {
 	}
 	if in := r.Installation; in != nil && in.Workloads != nil {
 		cli.Row(out, "", in.Workloads.String())
+	}
+	if in := r.Installation; in != nil && in.Secrets != nil {
+		cli.Row(out, "", in.Secrets.String())
 	}
 	for _, what := range r.Advice {
 		cli.Row(out, "advice    ", what)

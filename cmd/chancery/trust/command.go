@@ -46,6 +46,7 @@ func Command(dev string) *cobra.Command {
 	})
 	for _, build := range []func(*adminflags.Options) *cobra.Command{
 		listCommand, showCommand, diffCommand, exportCommand, importCommand, refreshCommand, forgetCommand,
+		pruneCommand,
 	} {
 		cmd.AddCommand(build(&adminflags.Options{Server: adminflags.Flags{Dev: dev}}))
 	}

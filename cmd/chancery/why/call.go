@@ -88,7 +88,9 @@ func (f *callFlags) run(
 		return fmt.Errorf("why: %w", err)
 	}
 	from, err := why.SubjectOf(f.from, namespace, cluster)
-	if err == nil {
+	if from.Certificate {
+		err = errors.New("--from names a pod or a Deployment, not a Certificate")
+	} else if err == nil {
 		c.Ends, err = meshwhy.ParseCall(from.Name, f.to, cluster)
 	}
 	if err != nil {

@@ -23,7 +23,7 @@ func Command(extensions []why.Extension) *cobra.Command {
 	var call callFlags
 	var cluster, namespace string
 	cmd := o.AddTo(&cobra.Command{
-		Use:   "why [NAMESPACE/POD|deployment/NAME|node/NAME|MACHINE|SPIFFE-ID]",
+		Use:   "why [NAMESPACE/POD|deployment/NAME|certificate/NAME|node/NAME|MACHINE|SPIFFE-ID]",
 		Short: "Explain why a pod or machine has or lacks an identity, or why a call fails",
 		Args: func(cmd *cobra.Command, args []string) error {
 			if call.given(cmd) && len(args) > 0 {
@@ -34,12 +34,13 @@ func Command(extensions []why.Extension) *cobra.Command {
 			return cli.OneArg(cmd, args)
 		},
 		Example: "  chancery why shop/web-1\n  chancery why -n shop deployment/web\n  chancery why /billing\n" +
-			"  chancery why --from shop/web-1 --to shop/cart:80 --path /admin",
+			"  chancery why -n shop certificate/web\n  chancery why --from shop/web-1 --to shop/cart:80 --path /admin",
 		Long: "Asks every replica about a pod or an enrolled machine, and checks that server, agent and proxy agree\n" +
 			"on its SVID, its roots and its policies. Prints a verdict, then each check, with what to do about a\n" +
 			"failure. docs/operate/troubleshoot.md lists the checks.\n\n" +
 			"For a Deployment or a node, checks each of its pods. For a SPIFFE ID or its path, checks the first\n" +
-			"five pods and machines that hold it or are registered for it.\n\n" +
+			"five pods and machines that hold it or are registered for it. For a Certificate of cert-manager, checks\n" +
+			"its request, its Secret, its next renewal and the caBundles that are injected from it.\n\n" +
 			"With --from and --to, explains a 403, a 503 or a closed connection instead: it checks the service's\n" +
 			"endpoints, mTLS, secure naming and the policies.\n\n" +
 			"Exit codes: 0 all checks pass, 1 there is a problem or the command failed, 2 no problem was found\n" +
@@ -63,7 +64,7 @@ func Command(extensions []why.Extension) *cobra.Command {
 	})
 	call.add(cmd)
 	cmd.Flags().StringVar(&cluster, "cluster", "", "cluster of the pod, if the server has several")
-	cmd.Flags().StringVarP(&namespace, "namespace", "n", "", "namespace of the pod or the Deployment")
+	cmd.Flags().StringVarP(&namespace, "namespace", "n", "", "namespace of the pod, the Deployment or the Certificate")
 	return cmd
 }
 

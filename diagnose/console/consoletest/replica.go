@@ -19,6 +19,7 @@ import (
 	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/api/roles"
+	"github.com/chancery-project/chancery/api/syncwire"
 )
 
 func init() {
@@ -45,12 +46,14 @@ type Replica struct {
 	adminv1.UnimplementedOperatorServer
 	adminv1.UnimplementedJWTKeysServer
 	adminv1.UnimplementedSPIREServer
+	adminv1.UnimplementedSecretsServer
 
 	Name, NotReady string
 	Live           string // the names of the live replicas; empty for "a b c"
 	Problems       []*chanceryv1.GetStatusResponse_Problem
-	Refused        uint64 // in the last hour
-	NewDomain      string // of a migration that is in progress, or empty
+	Refused        uint64                // in the last hour
+	NewDomain      string                // of a migration that is in progress, or empty
+	Secrets        *adminv1.SecretSurvey // nil for a release that lacks the RPC
 
 	called sync.Map // the full names of methods
 }
@@ -70,6 +73,7 @@ func (r *Replica) Serve(t *testing.T, admin chanceryv1.AdminServer, register fun
 	adminv1.RegisterOperatorServer(g, r)
 	adminv1.RegisterJWTKeysServer(g, r)
 	adminv1.RegisterSPIREServer(g, r)
+	adminv1.RegisterSecretsServer(g, r)
 	register(g)
 	go g.Serve(l)
 	t.Cleanup(g.Stop)
@@ -92,10 +96,18 @@ func (r *Replica) ViewerCalls(t *testing.T) (methods []string) {
 // DescribeServer names the replica, its release and the live replicas.
 func (r *Replica) DescribeServer(context.Context, *adminv1.DescribeServerRequest) (*adminv1.ServerDescription, error) {
 	d := &adminv1.ServerDescription{Replica: r.Name, Release: "9.1.0"}
+	if r.Secrets != nil {
+		d.Protocol = syncwire.Protocol
+	}
 	for name := range strings.FieldsSeq(cmp.Or(r.Live, "a b c")) {
 		d.Replicas = append(d.Replicas, &adminv1.ListedReplica{Name: name})
 	}
 	return d, nil
+}
+
+// SurveySecrets returns the field Secrets.
+func (r *Replica) SurveySecrets(context.Context, *adminv1.SurveySecretsRequest) (*adminv1.SecretSurvey, error) {
+	return r.Secrets, nil
 }
 
 // ListJWTKeys lists no keys.

@@ -15,6 +15,7 @@ import (
 	"github.com/chancery-project/chancery/ca/revocation"
 	"github.com/chancery-project/chancery/ca/rows"
 	"github.com/chancery-project/chancery/csr"
+	"github.com/chancery-project/chancery/csr/dnsnames"
 	"github.com/chancery-project/chancery/csr/podauth"
 	"github.com/chancery-project/chancery/health/enforcement"
 	"github.com/chancery-project/chancery/rotate/evidence"
@@ -66,6 +67,9 @@ type Config struct {
 // Service implements adminv1.InspectionServer and csr.Observer. It is safe for concurrent use.
 type Service struct {
 	adminv1.UnimplementedInspectionServer
+	// DeniedNames returns the DNS names that a pod does not get. It is optional, and must be set before the first call.
+	DeniedNames func(cluster string, podHash []byte) []dnsnames.DeniedName
+
 	config   Config
 	started  time.Time
 	clusters map[string]Cluster

@@ -138,6 +138,7 @@ func (s *Service) findPod(
 	}
 	w.uid = p.UID
 	w.hash = string(csr.PodHash(w.cluster, p.UID))
+	resp.Pod.DeniedNames = s.deniedNames(w)
 	w.node = p.Node
 	w.addresses = p.Addresses
 	w.nodeAgents = p.NodeAgents
@@ -148,6 +149,26 @@ func (s *Service) findPod(
 		resp.IdentityError = fmt.Sprintf("service account %q does not form a SPIFFE ID: %v", p.ServiceAccount, err)
 	}
 	return w, nil
+}
+
+// deniedNames returns the first DNS names that a pod does not get.
+func (s *Service) deniedNames(w *subject) (all []*adminv1.DeniedName) {
+	if s.DeniedNames == nil {
+		return nil
+	}
+	const limit = 10
+	denied := s.DeniedNames(w.cluster, []byte(w.hash))
+	for _, d := range denied[:min(len(denied), limit)] {
+		remedy := "change dnsNames.allow in the server's config, or the Services that select the pod"
+		if d.Reason == csr.ReasonNameReserved {
+			remedy = "give a webhook or an API service its name with a cert-manager Certificate " +
+				"(docs/identities/secrets.md); otherwise rename the Service, or change dnsNames.deny"
+		}
+		all = append(all, &adminv1.DeniedName{
+			Detail: d.Detail, Remedy: remedy + "; if the pod needs no names, remove its label chancery.dev/dns-names",
+		})
+	}
+	return all
 }
 
 // findMachine validates the request, looks up the machine and sets resp.Machine.

@@ -74,6 +74,7 @@ var rules = map[string]func(call, context.Context, any) (any, error){
 
 	"/chancery.v1.Admin/ListReplicas":         call.listReplicas,
 	"/chancery.v1.Inspection/InspectWorkload": call.inspectWorkload,
+	"/chancery.v1.Secrets/InspectCertificate": call.inspectCertificate,
 }
 
 // Covers reports whether the scoped role may call an RPC.

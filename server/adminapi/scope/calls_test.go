@@ -80,6 +80,17 @@ func TestATeamInspectsOnlyItsOwnPods(t *testing.T) {
 	}
 }
 
+func TestATeamInspectsOnlyItsOwnCertificates(t *testing.T) {
+	m := newTeam(t)
+	// One account of pay does not make that namespace the team's.
+	for namespace, want := range map[string]string{
+		"shop": "", "pay": "outside your scope", "shop2": "outside your scope", "": "give the Certificate's namespace",
+	} {
+		m.expect("Secrets/InspectCertificate", &adminv1.InspectCertificateRequest{Namespace: namespace, Name: "web"},
+			new(adminv1.InspectedSecret), want)
+	}
+}
+
 func TestATeamListsOnlyItsOwnIdentitiesAndPolicies(t *testing.T) {
 	m := newTeam(t)
 	for id, want := range map[string]string{ownID: "", foreignID: "outside your scope"} {

@@ -5,6 +5,9 @@ import (
 	"slices"
 	"strings"
 
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
 	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/document"
@@ -94,6 +97,28 @@ func (c call) inspectWorkload(ctx context.Context, request any) (any, error) {
 		if a.Report != nil && a.Kind == "node" {
 			a.Report.Refusals = slices.DeleteFunc(a.Report.Refusals, ofOthers)
 		}
+	}
+	return r, nil
+}
+
+// inspectCertificate answers for a Certificate in one of the scope's namespaces. A request without a namespace would
+// search all of them.
+func (c call) inspectCertificate(ctx context.Context, request any) (any, error) {
+	q := request.(*adminv1.InspectCertificateRequest)
+	if q.GetNamespace() == "" {
+		return nil, status.Error(codes.InvalidArgument, "give the Certificate's namespace with -n")
+	}
+	name := q.GetNamespace() + "/" + q.GetName()
+	if refused := Outside(c.HasNamespace(q.GetNamespace()), "the Certificate", name, c.paths); refused != nil {
+		return nil, refused.Status()
+	}
+	response, err := c.handle(ctx, q)
+	if err != nil {
+		return nil, err
+	}
+	r := response.(*adminv1.InspectedSecret)
+	if r.WatchError != "" {
+		r.WatchError = "it has a problem" + AskViewer
 	}
 	return r, nil
 }

@@ -254,6 +254,9 @@ sections:
   - code: not_registered
     cause: No [registration](../identities/machines.md#registrations) matches the process.
     remedy: Compare the process with the selectors in `chancery registration list`.
+  - code: proxy_outdated
+    cause: The agent does not configure a proxy whose release or bootstrap is too old.
+    remedy: Restart the pod, so that it gets the current proxy. `chancery why` has the details.
   - code: registrations_unavailable
     cause: The machine's agent has no cached registrations, and no server listed them within 3 seconds.
     remedy: Check the agent's connection to the servers.

@@ -7,7 +7,9 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/chancery-project/chancery/admin/access"
+	"github.com/chancery-project/chancery/admin/status"
 	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/api/syncwire"
 	"github.com/chancery-project/chancery/health"
 	"github.com/chancery-project/chancery/internal/process"
@@ -25,7 +27,13 @@ func (s *Server) assembleAdmin() {
 	s.relay = &remote.Relay{
 		Authority: state.authority, StatusRecords: state.statusRecords, Own: state.own, Endorse: d.Endorse,
 		Revocations: d.Revoked, Fleet: s.agentHealth, Sealer: state.sealer, Told: s.handover.Told,
-		State: func() (*health.State, error) { return s.report.State() },
+		Status: func() (*chanceryv1.GetStatusResponse, error) {
+			own, err := s.report.State()
+			if err != nil {
+				return nil, err
+			}
+			return status.ResponseOf(own), nil
+		},
 	}
 	s.formats = &formatController{Replica: state.authority.Replica, Logger: state.logger, Configured: c.State.Format}
 	s.lag = &lagWatch{domain: state.domain, authority: state.authority, statusRecords: state.statusRecords}

@@ -97,13 +97,24 @@ func (c findingsCheck) peerAnswers(ctx context.Context) (answers []*status.Answe
 			peers = append(peers, l.Replica)
 		}
 	}
-	replies, errs := client.Parallel(ctx, peers, peerTimeout, c.relay.Survey)
+	replies, errs := client.Parallel(ctx, peers, peerTimeout, c.peerAnswer)
 	for i, a := range replies {
 		if errs[i] == nil {
 			answers = append(answers, a)
 		}
 	}
 	return answers
+}
+
+// peerAnswer returns another replica's answer, without its own findings, which that replica exports itself.
+func (c findingsCheck) peerAnswer(ctx context.Context, replica string) (*status.Answer, error) {
+	r, err := c.relay.Survey(ctx, replica)
+	if err != nil {
+		return nil, err
+	}
+	a := &status.Answer{Agents: r.Agents, AgentsErr: r.AgentsErr, Workloads: &status.WorkloadsAnswer{Survey: r.Workloads}}
+	a.State, err = status.StateOf(r.Status)
+	return a, err
 }
 
 // countNodes sets the gauges of nodes from this replica's survey of agents.

@@ -23,12 +23,12 @@ import (
 	"github.com/chancery-project/chancery/admin/access"
 	adminclient "github.com/chancery-project/chancery/admin/client"
 	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/api/roles"
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/revocation"
 	"github.com/chancery-project/chancery/ca/statusrecord"
-	"github.com/chancery-project/chancery/health"
 	"github.com/chancery-project/chancery/internal/limits"
 	"github.com/chancery-project/chancery/internal/network"
 	"github.com/chancery-project/chancery/internal/notice"
@@ -57,8 +57,8 @@ type Relay struct {
 	Own           func() *trust.Identity // the server's certificate, or nil
 	Endorse       endorsement.Func
 	Revocations   func() *revocation.Set
-	Fleet         adminv1.FleetServer // answers the other replicas' Survey, together with State
-	State         func() (*health.State, error)
+	Fleet         adminv1.FleetServer // answers the other replicas' Survey, together with Status
+	Status        func() (*chanceryv1.GetStatusResponse, error)
 	Sealer        *keys.Sealer
 	Told          func(version uint64) (lacks bool) // answers the other replicas' Tell
 }

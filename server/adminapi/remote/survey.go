@@ -8,7 +8,6 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/chancery-project/chancery/admin/access"
-	"github.com/chancery-project/chancery/admin/status"
 	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/api/chanceryv1"
 )
@@ -23,8 +22,16 @@ const (
 	wholeHeader = "chancery-survey-whole"
 )
 
-// Survey returns another replica's answer, without its own findings, which that replica exports itself.
-func (r *Relay) Survey(ctx context.Context, replica string) (*status.Answer, error) {
+// Surveyed is another replica's answer to Survey.
+type Surveyed struct {
+	Workloads *adminv1.WorkloadSurvey
+	Status    *chanceryv1.GetStatusResponse // has only the replica's name if no status followed
+	Agents    *adminv1.SurveyAgentsResponse // nil if AgentsErr is set
+	AgentsErr error
+}
+
+// Survey asks another replica.
+func (r *Relay) Survey(ctx context.Context, replica string) (*Surveyed, error) {
 	own := r.Own()
 	conn, err := r.dial(replica, own, r.verify)
 	if err != nil {
@@ -41,19 +48,17 @@ func (r *Relay) Survey(ctx context.Context, replica string) (*status.Answer, err
 		return nil, err
 	}
 	// The workloads are of use even if no more follows.
-	a := &status.Answer{Workloads: &status.WorkloadsAnswer{Survey: workloads}}
-	state := &chanceryv1.GetStatusResponse{
+	a := &Surveyed{Workloads: workloads, Status: &chanceryv1.GetStatusResponse{
 		Time: timestamppb.Now(), Store: &chanceryv1.GetStatusResponse_Store{Replica: replica},
-	}
+	}}
 	agents := new(adminv1.SurveyAgentsResponse)
-	if a.AgentsErr = in.RecvMsg(state); a.AgentsErr == nil {
+	if a.AgentsErr = in.RecvMsg(a.Status); a.AgentsErr == nil {
 		a.AgentsErr = in.RecvMsg(agents)
 	}
 	if a.AgentsErr == nil {
 		a.Agents = agents
 	}
-	a.State, err = status.StateOf(state)
-	return a, err
+	return a, nil
 }
 
 // serveSurvey answers the Survey of an authenticated replica.
@@ -66,11 +71,11 @@ func (r *Relay) serveSurvey(stream grpc.ServerStream) error {
 	if err := stream.SendMsg(workloads); err != nil || relayHeader(ctx, wholeHeader) == "" {
 		return err
 	}
-	state, err := r.State()
+	state, err := r.Status()
 	if err != nil {
 		return err
 	}
-	if err := stream.SendMsg(status.ResponseOf(state)); err != nil {
+	if err := stream.SendMsg(state); err != nil {
 		return err
 	}
 	agents, err := r.Fleet.SurveyAgents(ctx, nil)

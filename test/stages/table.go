@@ -55,8 +55,9 @@ var (
 	lifecycle = []string{"test/lifecycle"}
 
 	// The long tests of these packages have stages of their own.
-	server    = []string{"server"}
-	isolation = []string{"test/isolation"}
+	server      = []string{"server"}
+	isolation   = []string{"test/isolation"}
+	certManager = []string{"test/certmanager"}
 )
 
 // Many tests wait for a process or the disk, so more of them run at once than there are processors.
@@ -128,7 +129,7 @@ var (
 	nodeTools      = []string{"kubernetes", "etcd", "envoy", "node"}
 	commonTools    = with(apiServerTools, "envoy", "envoy-oldest", "postgresql", "nginx", "swtpm")
 	packageTools   = with(commonTools, "pgbouncer", "prometheus", "chromium", "softhsm2", "openssl35", "nodejs",
-		"traefik", "py-flask")
+		"traefik", "py-flask", "cert-manager.yaml")
 	e2eTools  = with(commonTools, "prometheus", "bao", "py-spiffe", "certificaterequests.yaml")
 	raceTools = with(apiServerTools, "postgresql", "pgbouncer")
 
@@ -212,6 +213,7 @@ var ciStages = []stage{{
 		"TestCluster/traffic|reinstall|sources", "TestThreeNodes", "TestApplications", "TestGitOps", "TestUpgrade",
 		"TestRelease", "TestTwoClusters", "TestPostQuantumInjection", "TestLogins", "TestKeystorePod", "TestRecovery",
 		"TestLifecycle", "TestCost", "TestZtunnel", "TestDisasters", "TestAnUpgradeWaitsForOutdatedProxies",
+		"TestSecrets",
 	}}},
 }, {
 	Name: "rotation", Suite: "ci", Tools: commonTools, Binary: true,
@@ -391,6 +393,16 @@ var fullStages = []stage{{
 	covers: "the manual's Java pod with a keystore, through a root rotation on a real node",
 	Steps:  []step{{Packages: cluster, Only: []string{"TestKeystorePod"}, Long: true}},
 }, {
+	Name: "secrets", Suite: "full", Tools: with(apiServerTools, "cert-manager", "cert-manager.yaml", newestRelease),
+	Binary: true,
+	covers: "real cert-manager with the Certificates of public charts, through rotations, a migration and a theft",
+	Steps:  []step{{Packages: certManager, Long: true}},
+}, {
+	Name: "secrets-cluster", Suite: "full", Root: true, Binary: true,
+	Tools:  with(nodeTools, "nginx", "postgresql", "cert-manager", "cert-manager.yaml"),
+	covers: "the guide to Secrets on a real node, and its programs through rotations with shortened waits",
+	Steps:  []step{{Packages: cluster, Only: []string{"TestSecrets"}, Long: true, Env: []string{"KUBELET_SYNC=2s"}}},
+}, {
 	Name: "downstream", Suite: "full", Tools: commonTools, Binary: true,
 	covers: "a parent CA and two clusters through rotations, stolen keys, a revocation and a partition, under traffic",
 	Steps:  []step{{Packages: e2e, Only: ringClusters, Long: true, Flags: []string{"-parallel=2"}}},
@@ -411,8 +423,8 @@ var fullStages = []stage{{
 	Tools:  with(packageTools, "py-spiffe", "helm3", newestRelease),
 	covers: "the long forms of all other tests, such as proxies, size limits and a fleet's return",
 	Steps: []step{
-		{Packages: slices.Concat(ordinary, except(core), except(server), except(isolation), e2e, demo),
-			Kind: longTests, Long: true,
+		{Packages: slices.Concat(ordinary, except(core), except(server), except(isolation), except(certManager), e2e,
+			demo), Kind: longTests, Long: true,
 			Except: slices.Concat(fleet, rings, ringClusters, sourceRings, programTests), Flags: manyPackages},
 		{Packages: []string{"agent"}, Only: fleet, Long: true},
 	},
@@ -579,6 +591,12 @@ var benchStages = []stage{
 		Name: "bench-etcd", Suite: "bench", Tools: apiServerTools, Reads: []string{"machine"},
 		covers: "what 10,000 idle machines write to etcd",
 		Steps:  []step{{Command: "go test -run NONE -bench IdleMachines -benchtime 1x ./machine"}},
+	},
+	{
+		Name: "bench-secrets", Suite: "bench", Tools: with(apiServerTools, "cert-manager", "cert-manager.yaml"),
+		Binary: true, Reads: []string{"test/bench/...", "test/certmanager"},
+		covers: "500 and 5,000 Certificates beside cert-manager's CA issuer, and their rotation",
+		Steps:  []step{{Command: "go test -bench . -benchtime 1x -timeout 2h ./test/bench/secrets"}},
 	},
 	{
 		Name: "bench-fleet", Suite: "bench", Reads: []string{"agent/..."}, covers: "10,000 agents after an outage",

@@ -52,7 +52,9 @@ func TestSecrets(t *testing.T) {
 	n := startCluster(t, images, 1)
 	s := &secretsTest{callers: &callers{checked: map[string]int{}}, patience: 2 * time.Hour}
 	if period := os.Getenv("KUBELET_SYNC"); period != "" {
-		s.patience = timeout
+		sync, err := time.ParseDuration(period)
+		n.check(err)
+		s.patience = timeout + 4*sync
 		s.values = " --set server.config.publishing.kubeletSync=" + period + ",server.config.publishing.reread=1s" +
 			",server.config.profile.defaultTTL=30s,server.config.profile.maxTTL=30s" +
 			",server.config.connections.drainDelay=1s"

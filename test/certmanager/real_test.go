@@ -201,10 +201,10 @@ func TestLifecycle(t *testing.T) {
 		{"rollback", l.rollBack},
 		{"cert-manager down", func(t *testing.T) { l.rotateThroughOutage(t, start) }},
 		{"grant", func(t *testing.T) { l.grant(t, restart) }},
+		{"leaving", l.leave},
 		{"migration", l.migrate},
 		{"theft", l.steal},
 		{"failover", l.failOver},
-		{"leaving", l.leave},
 	} {
 		if !t.Run(step.name, step.run) {
 			t.Log(l.Chancery(t, "rotate status").CombinedOutput())

@@ -112,7 +112,8 @@ func Assess(ctx context.Context, client rest.Interface, plan *Plan, upgrade *Upg
 		}
 	}
 	if i := slices.IndexFunc(removed, Removal.isOfCertificates); i >= 0 {
-		if removed[i].certificates, err = c.certificates(ctx); err != nil {
+		removed[i].certificates, err = c.certificates(ctx)
+		if err != nil {
 			return nil, err
 		}
 	}

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"slices"
 	"strings"
 
 	"sigs.k8s.io/yaml"
@@ -124,9 +125,7 @@ func (s *secretsTest) gateway(n *node) {
 			kubectl apply -f - && echo 'all applied'`, "all applied")
 	s.watch(n, "gateway")
 	n.await("tail -n 1 /results/impostor", "503 Service Unavailable")
-	if out := n.sh("tail -n 1 /results/impostor; grep -c '^ok$' /results/impostor || true"); !strings.HasSuffix(out, "\n0") {
-		n.Errorf("the gateway has accepted another namespace's backend: %s", out)
-	} else {
-		n.Log(out)
+	if slices.Contains(resultLines(n, "impostor"), "ok") {
+		n.Error("the gateway has accepted another namespace's backend")
 	}
 }

@@ -146,8 +146,8 @@ func secretsHaveOnly(n *node, root *x509.Certificate) error {
 	return errors.Join(errs...)
 }
 
-// finish waits until a rotation has ended, logs its progress, and returns the root that is left. command is "rotate", or
-// "trust migrate".
+// finish waits until a rotation has ended, logs its progress, and returns the root that is left. command is "rotate"
+// or "trust migrate".
 func (s *secretsTest) finish(n *node, command string) *x509.Certificate {
 	n.Helper()
 	n.sh("rm -f /run/rotated; { admin " + command + " status -w || true; touch /run/rotated; } &>/run/rotation.log &")
@@ -160,7 +160,9 @@ func (s *secretsTest) finish(n *node, command string) *x509.Certificate {
 	if len(roots) != 1 {
 		n.Fatalf("the CA has %d roots", len(roots))
 	}
-	process.Eventually(n, timeout, "the Secrets have only that root", func() error { return secretsHaveOnly(n, roots[0]) })
+	process.Eventually(n, timeout, "the Secrets have only that root", func() error {
+		return secretsHaveOnly(n, roots[0])
+	})
 	s.awaitPods(n)
 	return roots[0]
 }

@@ -92,7 +92,8 @@ func (h *hooked) awaitApproval(account string, want bool) {
 		},
 	}}
 	process.Eventually(h.T, timeout, fmt.Sprintf("%s may approve: %t", account, want), func() error {
-		got, err := h.Client.AuthorizationV1().SubjectAccessReviews().Create(h.Context(), review, metav1.CreateOptions{})
+		got, err := h.Client.AuthorizationV1().SubjectAccessReviews().
+			Create(h.Context(), review, metav1.CreateOptions{})
 		if err == nil && got.Status.Allowed != want {
 			err = fmt.Errorf("the review says %+v", got.Status)
 		}

@@ -51,12 +51,13 @@ func load() *tls.Config {
 
 // serve allows neither HTTP/2 nor keep-alives, so that each request has a handshake of its own.
 func serve(address string, clients tls.ClientAuthType) {
-	l, err := tls.Listen("tcp", address, &tls.Config{GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) {
+	current := func(*tls.ClientHelloInfo) (*tls.Config, error) {
 		c := load()
 		c.ClientAuth = clients
 		c.SessionTicketsDisabled = true
 		return c, nil
-	}})
+	}
+	l, err := tls.Listen("tcp", address, &tls.Config{GetConfigForClient: current})
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -50,7 +50,8 @@ func parseAsk(spec *certmanager.Spec) (*ask, *signer.Refusal) {
 	a := &ask{duration: maxDuration} // cert-manager's default
 	if spec.Duration != "" {
 		var err error
-		if a.duration, err = time.ParseDuration(spec.Duration); err != nil || a.duration <= 0 {
+		a.duration, err = time.ParseDuration(spec.Duration)
+		if err != nil || a.duration <= 0 {
 			return nil, signer.Permanent(signer.ReasonRequest, "duration %.80q is invalid; write it like 2160h",
 				spec.Duration)
 		}

@@ -10,6 +10,7 @@ import (
 	"encoding/pem"
 	"fmt"
 	"slices"
+	"time"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/types"
@@ -21,8 +22,29 @@ import (
 	"github.com/chancery-project/chancery/trust/pki"
 )
 
-// maxAttempts limits the attempts to change an object that others keep changing.
-const maxAttempts = 10
+const (
+	// maxAttempts limits the attempts to change an object that others keep changing.
+	maxAttempts = 10
+	// readTimeout allows for the list of all CRDs of a large cluster.
+	readTimeout = 2 * time.Minute
+)
+
+// Read returns a cluster's caBundles and Certificates.
+func Read(ctx context.Context, config *rest.Config) (*certmanager.Snapshot, error) {
+	ctx, cancel := context.WithTimeout(ctx, readTimeout)
+	defer cancel()
+	config = rest.CopyConfig(config)
+	config.Timeout = 0 // it would end the watches
+	httpClient, err := rest.HTTPClientFor(config)
+	if err != nil {
+		return nil, err
+	}
+	api, err := kube.NewAPI(config, httpClient)
+	if err != nil {
+		return nil, err
+	}
+	return certmanager.Read(ctx, api)
+}
 
 // Result is the outcome for one unwanted root in one caBundle. Its JSON is the output of `trust prune-bundles`.
 type Result struct {

@@ -54,7 +54,8 @@ func (c *Console) servePage(w http.ResponseWriter, r *http.Request) {
 	visit := newVisit(c.servers.address, report)
 	v := &layout{Page: c.pages[i], Pages: c.pages, Self: Link(path, query), Visit: visit}
 	timeout := pageTimeout
-	if v.SearchesLogs = v.Page.looksUp && mayLookUp(query.Get("q")); v.SearchesLogs {
+	v.SearchesLogs = v.Page.looksUp && mayLookUp(query.Get("q"))
+	if v.SearchesLogs {
 		timeout = lookupTimeout
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), timeout)

@@ -101,7 +101,7 @@ func (c certificateCheck) checkState() {
 	case state == status.SecretCurrent:
 		c.report.Add("certificate", OK, "", "it uses Chancery, and no request is waiting")
 	case state == status.SecretRefused:
-		c.report.Add("certificate", Problem, "correct that; unless you change the Certificate, then run "+c.renew,
+		c.report.Add("certificate", Problem, "correct that; if no new request follows, run "+c.renew,
 			"it %s", c.GetDetail())
 	case state != status.SecretPending:
 		c.report.Add("certificate", Problem, fixCertManager+"; to renew it now, run "+c.renew, "it %s", c.GetDetail())
@@ -166,7 +166,7 @@ func (c certificateCheck) checkBundles() {
 	for _, b := range c.GetBundles() {
 		switch {
 		case len(b.GetStolen()) > 0:
-			c.report.Add("bundle", Problem, "once the rotation has retired it, and "+fixBundle,
+			c.report.Add("bundle", Problem, "wait until the rotation has retired it; then, "+fixBundle,
 				"the caBundle of %s has the stolen root %s", b.GetName(), strings.Join(b.GetStolen(), ", "))
 		case len(b.GetLacks()) > 0:
 			c.report.AddBehind("bundle", "check that cert-manager's cainjector runs, and read its log",

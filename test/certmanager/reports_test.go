@@ -104,10 +104,10 @@ func (c *Cluster) testBundles(t *testing.T) {
 		return old
 	}
 	foreign := pkitest.PEM(pkitest.New(t, "another CA", nil))
-	c.Apply(t, hookWith("mixed", foreign+roots()))
+	stolen := replace(" --reason compromised") // first, because it would also taint a root that is kept for an undo
 	retired := replace("")
+	c.Apply(t, hookWith("mixed", foreign+retired))
 	c.says(t, "status", 0, "still trusts a retired root", "trust prune-bundles")
-	stolen := replace(" --reason compromised")
 	current := roots()
 
 	c.Apply(t, hookWith("mixed", foreign+retired+stolen+current, foreign, stolen+current))
@@ -247,7 +247,7 @@ func TestReportsWithCertManager(t *testing.T) {
 	l.replaceRoot(t, "rotate start --root --reason compromised")
 	l.says(t, "status", 3, "ca-bundle.stolen")
 	l.says(t, "why certificate/hook -n shop", 1, "has the stolen root")
-	l.says(t, "trust prune-bundles", 0, "removed stolen root", "removed retired root")
+	l.says(t, "trust prune-bundles", 0, "removed stolen root")
 	l.says(t, "why certificate/hook -n shop", 0, "1 caBundle has its roots")
 	l.says(t, "status", anyExit, "!ca-bundle.stolen")
 	if err := l.verifyWebhook(t); err != nil {

@@ -210,6 +210,7 @@ var usersOfKubernetes = []string{
 	"kube", "kube/", "ca/keys/secrets", "ca/parent/certmanager", "ca/store/kubestore", "admin/kubeauth", "admin/portforward",
 	"csr/dnsnames", "csr/podauth", "csr/signer", "bundle/publish", "mesh/inject", "mesh/linkerd", "mesh/policyserver",
 	"mesh/policyserver/watch", "mesh/registry", "spire/podids", "deploy/bootstrap", "deploy/preflight",
+	"admin/cabundle",
 }
 
 func TestRestrictedLibraries(t *testing.T) {

@@ -5,10 +5,8 @@ import (
 	"fmt"
 	"io"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
-	"k8s.io/client-go/rest"
 
 	"github.com/chancery-project/chancery/admin/cabundle"
 	"github.com/chancery-project/chancery/admin/cli"
@@ -17,12 +15,8 @@ import (
 	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/kube"
-	"github.com/chancery-project/chancery/kube/certmanager"
 	"github.com/chancery-project/chancery/server/adminflags"
 )
-
-// readTimeout allows for the list of all CRDs of a large cluster.
-const readTimeout = 2 * time.Minute
 
 // pruneJSON is the output of `trust prune-bundles`.
 type pruneJSON struct {
@@ -77,7 +71,7 @@ func prune(ctx context.Context, server *adminflags.Flags, dryRun bool) (*pruneJS
 	if err != nil {
 		return nil, err
 	}
-	snapshot, err := readCluster(ctx, config)
+	snapshot, err := cabundle.Read(ctx, config)
 	if err != nil {
 		return nil, fmt.Errorf("reading the cluster at %s with your credentials: %w", config.Host, err)
 	}
@@ -88,22 +82,6 @@ func prune(ctx context.Context, server *adminflags.Flags, dryRun bool) (*pruneJS
 	}
 	pruner := cabundle.Pruner{History: cabundle.History{RootHistory: history}, Client: objects, DryRun: dryRun}
 	return &pruneJSON{config.Host, dryRun, append([]cabundle.Result{}, pruner.Prune(ctx, snapshot.Bundles)...)}, nil
-}
-
-func readCluster(ctx context.Context, config *rest.Config) (*certmanager.Snapshot, error) {
-	ctx, cancel := context.WithTimeout(ctx, readTimeout)
-	defer cancel()
-	config = rest.CopyConfig(config)
-	config.Timeout = 0 // it would end the watches
-	httpClient, err := rest.HTTPClientFor(config)
-	if err != nil {
-		return nil, err
-	}
-	api, err := kube.NewAPI(config, httpClient)
-	if err != nil {
-		return nil, err
-	}
-	return certmanager.Read(ctx, api)
 }
 
 func (p *pruneJSON) print(out io.Writer) {

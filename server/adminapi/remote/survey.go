@@ -52,7 +52,8 @@ func (r *Relay) Survey(ctx context.Context, replica string) (*Surveyed, error) {
 		Time: timestamppb.Now(), Store: &chanceryv1.GetStatusResponse_Store{Replica: replica},
 	}}
 	agents := new(adminv1.SurveyAgentsResponse)
-	if a.AgentsErr = in.RecvMsg(a.Status); a.AgentsErr == nil {
+	a.AgentsErr = in.RecvMsg(a.Status)
+	if a.AgentsErr == nil {
 		a.AgentsErr = in.RecvMsg(agents)
 	}
 	if a.AgentsErr == nil {

@@ -94,13 +94,12 @@ func (m *Monitor) Problems() []health.Finding {
 			cases[state] = append(cases[state], text.Shorten(c.Key()+" "+detail, maxCase))
 		}
 	}
-	list := func(id string, s health.Severity, state, predicate string) []health.Finding {
-		return health.List(id, s, "some Certificates", predicate, takeTurns(cases[state])...)
-	}
+	const subject = "some Certificates"
+	in := func(state string) []string { return takeTurns(cases[state]) }
 	return slices.Concat(all,
-		list("secret.overdue", health.Critical, status.SecretExpired, "have no valid certificate"),
-		list("secret.overdue", health.Warning, status.SecretOverdue, "are overdue"),
-		list("secret.refused", health.Warning, status.SecretRefused, "get no certificate"))
+		health.List("secret.overdue", health.Critical, subject, "have no valid certificate", in(status.SecretExpired)...),
+		health.Warn("secret.overdue", subject, "are overdue", in(status.SecretOverdue)...),
+		health.Warn("secret.refused", subject, "get no certificate", in(status.SecretRefused)...))
 }
 
 // takeTurns orders lines that start with NAMESPACE/ so that each namespace has a turn before any has a second. A

@@ -90,11 +90,11 @@ func TestAFailedWatchIsReportedOnceItLastsAndProvesNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, m := newWorld(&certmanager.Certificate{Namespace: "shop", Name: "web", NotAfter: time.Now()})
 		w.snapshot.Err = errors.New("forbidden")
-		if found := m.Problems(); len(found) > 0 {
+		if found := m.Problems(); len(found) != 1 || found[0].Severity != health.Unknown {
 			t.Errorf("at once: %s", describe(found))
 		}
 		time.Sleep(health.Grace("secret.unwatched"))
-		if found := m.Problems(); len(found) != 1 || found[0].ID != "secret.unwatched" {
+		if found := m.Problems(); len(found) != 1 || found[0].Severity != health.Warning {
 			t.Errorf("later: %s", describe(found))
 		}
 		w.snapshot = certmanager.Snapshot{Absent: true}

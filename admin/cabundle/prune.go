@@ -88,8 +88,10 @@ func (p Pruner) pruneObject(ctx context.Context, b *certmanager.Bundle) []Result
 	_, results := p.plan(b, nil) // in case the object cannot be read
 	for attempt := 1; ; attempt++ {
 		var object kube.Caller
-		data, err := p.Client.Get().AbsPath(path...).Do(ctx).Raw()
+		read := p.Client.Get().AbsPath(path...).Do(ctx)
+		err := read.Error() // unlike that of Raw, it has the API server's message
 		if err == nil {
+			data, _ := read.Raw()
 			err = json.Unmarshal(data, &object)
 		}
 		if err == nil {

@@ -69,13 +69,12 @@ func checkFormat(ctx context.Context, c kubestore.Config, out io.Writer) error {
 // checkFormatForSecrets fails if a plan has the issuer for cert-manager, and leaves the state at a format with which
 // that signs nothing. The admin must raise the format by name, because that ends the rollback. The plan may be nil.
 func checkFormatForSecrets(plan *dependents.Plan, doc *document.Document) error {
-	if plan == nil {
+	if plan == nil || !plan.Target.HasIssuer() {
 		return nil
 	}
-	issuer, _ := plan.Target.Server["certManager"].(map[string]any)
 	state, _ := plan.Target.Server["state"].(map[string]any)
 	asked, _ := state["format"].(float64)
-	if issuer["enabled"] != true || max(doc.Format, int(asked)) >= document.FormatSecrets {
+	if max(doc.Format, int(asked)) >= document.FormatSecrets {
 		return nil
 	}
 	return fmt.Errorf("certManager.enabled needs the state's format %d, and this CA has format %d. Add "+

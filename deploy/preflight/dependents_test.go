@@ -31,7 +31,9 @@ func TestPlanMatchesTheChart(t *testing.T) {
 		"server.enabled=false,remoteServers.addresses={a:1},certManager.enabled=true",
 		"certManager.enabled=true,certManager.cluster=west,remoteClusters[0].name=west,remoteClusters[0].issuer=a," +
 			"remoteClusters[0].kubeconfigSecret=a",
-		"server.config.certManager.enabled=true",
+		"server.config.certManager.quota=5",
+		"server.enabled=false,remoteServers.addresses={a:1},server.config.certManager.quota=5",
+		"server.enabled=false,remoteServers.addresses={a:1},server.config.certManager.enabled=false",
 		everything + ",policy.rootNamespace=root,agent.brokers={a/b},cluster.nodeAgents={c/d}," +
 			"istio.ztunnelNamespace=z," +
 			"jwt.config.issuer=https://a,mesh.config.kuma.mode=enforce,linkerd.config.defaultPolicy=deny," +

@@ -119,9 +119,9 @@ func (v *Values) injects() bool { return v.Mesh.Enabled && v.Mesh.Injection.Enab
 // issuesCertificates reports whether the chart has the objects of the issuer for cert-manager. It repeats the chart's
 // template chancery.certManager.
 func (v *Values) issuesCertificates() bool {
-	group, _ := v.serverConfig()["certManager"].(fields)
+	group, present := v.serverConfig()["certManager"].(fields)
 	cluster, _ := group["cluster"].(string)
-	return group["enabled"] == true && (cluster == "" || cluster == v.Cluster.Name)
+	return present && group["enabled"] != false && (cluster == "" || cluster == v.Cluster.Name)
 }
 
 // validates reports whether the chart has the policy webhook. It repeats the chart's template chancery.webhook.

@@ -15,15 +15,20 @@ const certificatesFeature = "the issuer for cert-manager"
 
 func (r Removal) isOfCertificates() bool { return r.feature.name == certificatesFeature }
 
+// HasIssuer reports whether the servers are an issuer for cert-manager, in any cluster.
+func (r *Release) HasIssuer() bool {
+	return r.has("certManager") && at(r.Server, "certManager.enabled") != false
+}
+
 // issuesCertificates reports whether the Certificates of the release's own cluster are issued.
 func (r *Release) issuesCertificates() bool {
-	return r.Certificates || (r.has("certManager.enabled") && remoteCertificates(r) == nil)
+	return r.Certificates || (r.HasIssuer() && remoteCertificates(r) == nil)
 }
 
 // remoteCertificates returns the cluster whose Certificates the servers issue, unless that is their own.
 func remoteCertificates(r *Release) []string {
 	for _, name := range remoteClusters(r) {
-		if r.has("certManager.enabled") && name == stringAt(r.Server, "certManager.cluster") {
+		if r.HasIssuer() && name == stringAt(r.Server, "certManager.cluster") {
 			return []string{name}
 		}
 	}

@@ -83,7 +83,7 @@ server:
 	for _, f := range features {
 		instances := f.in(release)
 		if f.name == certificatesFeature { // a release issues for only one cluster
-			instances = append(instances, f.in(parse[Release](t, "server: {certManager: {enabled: true}}"))...)
+			instances = append(instances, f.in(parse[Release](t, "server: {certManager: {}}"))...)
 		}
 		if len(instances) != 1 || len(f.in(new(Release))) > 0 {
 			t.Fatalf("%s: a full release has %q, and an empty one %q", f.name, instances, f.in(new(Release)))

@@ -46,7 +46,7 @@ terminationMessagePolicy: FallbackToLogsOnError
 {{/* "true" if servers, here or in another cluster, issue this cluster's Certificates. */}}
 {{- define "chancery.certManager" -}}
 {{- $group := (include "chancery.serverConfig" . | fromYaml).certManager }}
-{{- if ($group).enabled }}
+{{- if and (kindIs "map" $group) (ne (toString ($group).enabled) "false") }}
 {{- if eq ($group.cluster | default .Values.cluster.name) .Values.cluster.name }}true{{ end }}
 {{- end }}
 {{- end }}

@@ -8,6 +8,7 @@ package cabundle
 import (
 	"bytes"
 	"crypto/x509"
+	"encoding/hex"
 	"maps"
 	"slices"
 
@@ -70,6 +71,18 @@ func (h History) isForgotten(root *x509.Certificate, b *certmanager.Bundle) bool
 	}
 	return bytes.Equal(root.RawSubject, root.RawIssuer) && len(root.URIs) == 1 && root.URIs[0].Scheme == "spiffe" &&
 		slices.Contains(h.TrustDomains, root.URIs[0].Host)
+}
+
+// Strands reports whether the certificate in a Certificate's Secret is known to lead to no root that the CA still has.
+// c may be nil.
+func (h History) Strands(c *certmanager.Certificate) bool {
+	if c == nil || c.Secret == nil {
+		return false
+	}
+	trusted := func(id []byte) bool { return slices.Contains(h.Trusted, hex.EncodeToString(id)) }
+	return !trusted(c.Secret.IssuerKeyID) && !slices.ContainsFunc(c.Secret.Chain, func(x *x509.Certificate) bool {
+		return trusted(pki.ParentID(x, c.Secret.Roots))
+	})
 }
 
 // Name names a caBundle in messages.

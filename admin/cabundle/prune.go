@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"context"
 	"crypto/x509"
-	"encoding/hex"
 	"encoding/json"
 	"encoding/pem"
 	"fmt"
@@ -150,7 +149,7 @@ func (p Pruner) plan(b *certmanager.Bundle, text []byte) (pruned []byte, all []R
 		case !slices.ContainsFunc(b.Roots, remains):
 			// Without a caBundle, the API server would trust the public roots of its host instead.
 			r.Kept = "it is the last certificate of the caBundle; add the current roots first, or delete the object"
-		case !r.Stolen && p.stillNeeds(b.Source):
+		case !r.Stolen && p.History.Strands(b.Source):
 			r.Kept = fmt.Sprintf("Certificate %s has no certificate under a current root; renew it first", b.Source.Key())
 		default:
 			removed = append(removed, id)
@@ -160,17 +159,6 @@ func (p Pruner) plan(b *certmanager.Bundle, text []byte) (pruned []byte, all []R
 	}
 	pruned, _ = without(text, removed)
 	return pruned, all
-}
-
-// stillNeeds reports whether a Certificate, which may be nil, is known to depend on a root that the CA has removed.
-func (p Pruner) stillNeeds(c *certmanager.Certificate) bool {
-	if c == nil || c.Secret == nil {
-		return false
-	}
-	trusted := func(id []byte) bool { return slices.Contains(p.History.Trusted, hex.EncodeToString(id)) }
-	return !trusted(c.Secret.IssuerKeyID) && !slices.ContainsFunc(c.Secret.Chain, func(x *x509.Certificate) bool {
-		return trusted(pki.ParentID(x, c.Secret.Roots))
-	})
 }
 
 // returnsFrom names the Secret from which cainjector would add a root to a caBundle again, or returns "".

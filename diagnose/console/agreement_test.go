@@ -156,6 +156,7 @@ func TestTheOverviewCountsTheCertificatesOfAReplicaWhoseWatchIsCurrent(t *testin
 		Enabled: true, Complete: true, Counts: map[string]uint32{"current": 2, "refused": 1}, Advice: []string{"Prune it."},
 	}}
 	browse(t, stale.serve(t), current.serve(t), (&fakeReplica{Name: "c"}).serve(t))("",
-		"3 Certificates of cert-manager use this CA: 2 current, 1 refused.", "Prune it.")
+		"3 Certificates of cert-manager use this CA: 2 current, 1 refused.", "Prune it.",
+		"SVIDs in use", "SVIDs issued", "SVIDs refused")
 	browse(t, stale.serve(t))("", "cannot be counted now")
 }

@@ -105,6 +105,10 @@ func (c certificateCheck) checkState() {
 			"it %s", c.GetDetail())
 	case state != status.SecretPending:
 		c.report.Add("certificate", Problem, fixCertManager+"; to renew it now, run "+c.renew, "it %s", c.GetDetail())
+	case strings.Contains(c.GetDetail(), "is not approved"): // an approver needs a moment, but never a wrong kind
+		c.report.AddBehind("certificate", "give its issuerRef `kind: ClusterIssuer`, without which it is never approved; "+
+			"if it has that, check that cert-manager's approver may approve for clusterissuers.chancery.dev/*",
+			"its request is not approved, as when its issuerRef lacks the kind")
 	case c.GetContent() == "issued":
 		c.report.Add("certificate", Note, "", "it %s", c.GetDetail())
 	default:
@@ -123,8 +127,8 @@ func (c certificateCheck) checkSecret() {
 		c.report.Add("secret", Note, "", "%s still has the certificate of its previous issuer", secret)
 	case "issued":
 		result := OK
-		if c.GetState() == status.SecretExpired {
-			result = Note // checkState has reported it
+		if c.GetState() == status.SecretExpired || c.GetDue() != "" {
+			result = Note // the other checks say what is wrong
 		}
 		c.report.Add("secret", result, "", "%s has certificate %x for %s, with the expiry %s; its ca.crt has root %s",
 			secret, c.GetSerial(), text.List(append([]string{c.GetSpiffeId()}, c.GetDnsNames()...), 10),

@@ -188,7 +188,7 @@ func (c *Cluster) testCertificateReports(t *testing.T) {
 	c.setStatus(t, Certificates, c.create(t, serviceCase("bank", "late")), fmt.Sprintf(`{"conditions": [{"type": "Issuing",
 		"status": "True", "lastTransitionTime": %q}]}`, time.Now().Add(-time.Hour).Format(time.RFC3339)))
 	c.says(t, "status", 2, "secret.refused", "bank/web is refused", "secret.overdue", "bank/late has been waiting",
-		"1 current, 1 overdue, 1 refused")
+		"1 current, 1 overdue, 1 refused", "only SVIDs, not Secrets")
 	c.says(t, "why certificate/web", 1, "several namespaces")
 	c.says(t, "why certificate/web -n bank", 1, "belongs to another namespace")
 	c.says(t, "why certificate/late", 1, "cert-manager's controller")
@@ -197,6 +197,13 @@ func (c *Cluster) testCertificateReports(t *testing.T) {
 		t.Errorf("the metrics lack %s", want)
 	}
 
+	kindless := serviceCase("bank", "kindless")
+	kindless.Spec["issuerRef"] = map[string]any{"group": "chancery.dev", "name": "chancery"}
+	unapproved := requestOf(c.createIssuing(t, kindless), "kindless-1", pkitest.NewKey())
+	must(c.Dynamic.Resource(Requests).Namespace("bank").Create(t.Context(), unapproved, metav1.CreateOptions{}))
+	c.says(t, "why certificate/kindless", anyExit, "give its issuerRef `kind: ClusterIssuer`")
+
+	c.remove(t, Certificates, "bank", "kindless")
 	c.remove(t, Certificates, "bank", "web")
 	c.remove(t, Certificates, "bank", "late")
 	c.says(t, "status", anyExit, "!secret.refused", "!secret.overdue", "1 Certificate of cert-manager")

@@ -109,6 +109,9 @@ func (w summary) brief(s *health.State) {
 	}
 	w.agents(s)
 	if r, where := w.requests(s); r != nil {
+		if w.all != nil && w.all.Secrets != nil {
+			where += "; only SVIDs, not Secrets"
+		}
 		w.row("requests", "%d issued and %d refused %s%s", r.Issued.Hour, r.Refused.Hour, w.period(s), where)
 	}
 }

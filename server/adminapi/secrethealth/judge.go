@@ -23,6 +23,8 @@ type judge struct {
 	revoked *revocation.Set
 	target  *secrets.Target
 	history cabundle.History
+	// rotating is set while a root is being replaced, and the rotation reports the Secrets that lag.
+	rotating bool
 	// settled is set if the roots have not changed for so long that every Secret should have followed.
 	settled bool
 }
@@ -38,13 +40,29 @@ func newJudge(c CA, revoked *revocation.Set, now time.Time) *judge {
 	rotating := state.Rotation != nil && state.Rotation.Kind == document.KindRoot
 	return &judge{
 		now: now, domain: c.Current(), revoked: revoked, target: secrets.NewTarget(state, revoked, now),
-		history: cabundle.HistoryOf(state, c.Current()),
-		settled: !rotating && now.Sub(changed) >= health.Grace("secret.overdue"),
+		history:  cabundle.HistoryOf(state, c.Current()),
+		rotating: rotating, settled: !rotating && now.Sub(changed) >= health.Grace("secret.overdue"),
 	}
 }
 
 // stateOf returns one of status.SecretStates, and what is wrong or pending as the rest of a sentence.
 func (j *judge) stateOf(c *certmanager.Certificate) (state, detail string) {
+	state, detail = j.issuanceOf(c)
+	if j.rotating || !j.history.Strands(c) {
+		return state, detail
+	}
+	const stranded = "has a certificate under a removed root, which peers reject"
+	if state == status.SecretCurrent || state == status.SecretPending {
+		state = status.SecretOverdue
+	}
+	if detail == "" {
+		return state, stranded
+	}
+	return state, stranded + ", and " + detail
+}
+
+// issuanceOf is stateOf, without regard to whether peers accept the present certificate.
+func (j *judge) issuanceOf(c *certmanager.Certificate) (state, detail string) {
 	lasted := func(since time.Time, finding string) bool {
 		return !since.IsZero() && j.now.Sub(since) >= health.Grace(finding)
 	}
@@ -81,7 +99,7 @@ func (j *judge) stateOf(c *certmanager.Certificate) (state, detail string) {
 		return status.SecretPending, "has no certificate from Chancery yet"
 	case !c.RenewalDisabled && lasted(c.RenewalTime, "secret.overdue"):
 		return status.SecretOverdue, "should have been renewed at " + text.Time(c.RenewalTime)
-	case j.settled && (due == secrets.OtherRoot || due == secrets.StolenRoot):
+	case j.settled && due == secrets.StolenRoot:
 		return status.SecretOverdue, "has missed a root rotation: " + string(due)
 	}
 	return status.SecretCurrent, ""

@@ -3,6 +3,7 @@ package secrethealth
 import (
 	"context"
 	"fmt"
+	"iter"
 	"slices"
 	"strings"
 	"sync"
@@ -23,9 +24,7 @@ import (
 const (
 	// sampleInterval is the precision of the time for which the watch has failed.
 	sampleInterval = 5 * time.Second
-	// maxCase bounds the bytes about one Certificate in a finding, so that the others have room.
-	maxCase = 400
-	// maxNamed limits the caBundles that a line of advice names.
+	// maxNamed limits the caBundles that a line of advice names, and the Certificates of one state with a finding each.
 	maxNamed = 5
 )
 
@@ -91,19 +90,39 @@ func (m *Monitor) Problems() []health.Finding {
 	for _, c := range snapshot.Certificates {
 		state, detail := j.stateOf(c)
 		if state != status.SecretCurrent && state != status.SecretPending && !j.isRevoked(c) {
-			cases[state] = append(cases[state], text.Shorten(c.Key()+" "+detail, maxCase))
+			cases[state] = append(cases[state], c.Key()+" "+detail)
 		}
 	}
-	const subject = "some Certificates"
-	in := func(state string) []string { return takeTurns(cases[state]) }
-	return slices.Concat(all,
-		health.List("secret.overdue", health.Critical, subject, "have no valid certificate", in(status.SecretExpired)...),
-		health.Warn("secret.overdue", subject, "are overdue", in(status.SecretOverdue)...),
-		health.Warn("secret.refused", subject, "get no certificate", in(status.SecretRefused)...))
+	for subject, problem := range named(cases[status.SecretExpired], "expired") {
+		all = append(all, health.Found("secret.overdue", health.Critical, subject, "%s", problem))
+	}
+	for subject, problem := range named(cases[status.SecretOverdue], "overdue") {
+		all = append(all, health.Found("secret.overdue", health.Warning, subject, "%s", problem))
+	}
+	for subject, problem := range named(cases[status.SecretRefused], "refused") {
+		all = append(all, health.Found("secret.refused", health.Warning, subject, "%s", problem))
+	}
+	return all
 }
 
-// takeTurns orders lines that start with NAMESPACE/ so that each namespace has a turn before any has a second. A
-// finding names only the first few, and one team must not crowd out the others.
+// named yields a subject and a problem for each of the first lines "NAMESPACE/NAME PROBLEM", and one for the rest.
+func named(lines []string, state string) iter.Seq2[string, string] {
+	return func(yield func(subject, problem string) bool) {
+		for i, line := range takeTurns(lines) {
+			if i == maxNamed {
+				yield("further "+state+" Certificates", fmt.Sprintf("are not listed here: %d; "+
+					"see `kubectl get certificates -A`", len(lines)-i))
+				return
+			}
+			if key, problem, _ := strings.Cut(line, " "); !yield("Certificate "+key, problem) {
+				return
+			}
+		}
+	}
+}
+
+// takeTurns orders lines that start with NAMESPACE/ so that each namespace has a turn before any has a second. Only
+// the first few are named, and one team must not crowd out the others.
 func takeTurns(lines []string) []string {
 	var turns [][]string
 	taken := map[string]int{}

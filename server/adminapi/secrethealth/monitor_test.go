@@ -43,7 +43,7 @@ func newWorld(certificates ...*certmanager.Certificate) (*world, *Monitor) {
 
 func describe(findings []health.Finding) (text string) {
 	for _, f := range findings {
-		text += fmt.Sprintf("%v %s %s\n", f.Severity, f.ID, f.Problem)
+		text += fmt.Sprintf("%v %s %s %s\n", f.Severity, f.ID, f.Subject, f.Problem)
 	}
 	return text
 }
@@ -130,12 +130,28 @@ func TestOneNamespaceDoesNotCrowdOutAnother(t *testing.T) {
 	}
 	_, m := newWorld(all...)
 	started := time.Now()
-	if found := describe(m.Problems()); !strings.Contains(found, "quiet/c0 is refused") {
+	if found := describe(m.Problems()); !strings.Contains(found, "Certificate quiet/c0 is refused") ||
+		strings.Count(found, "\n") != maxNamed+1 || !strings.Contains(found, "here: 4995;") {
 		t.Error(found)
 	}
 	t.Log("judged 5,000 Certificates in", time.Since(started))
 	_, err := m.InspectCertificate(t.Context(), &adminv1.InspectCertificateRequest{Name: "c0"})
 	if !strings.Contains(fmt.Sprint(err), "give -n with one of noisy") {
 		t.Errorf("a name in two namespaces: %v", err)
+	}
+}
+
+func TestASecretThatARotationHasLeftBehindIsReportedAtOnce(t *testing.T) {
+	c := &certmanager.Certificate{Namespace: "edge", Name: "gateway", Secret: &certmanager.Secret{IssuerKeyID: []byte{1}}}
+	w, m := newWorld(c)
+	for _, c.Refusal = range []*certmanager.Refusal{nil, {Final: true, Message: "wrong name"}} {
+		if found := describe(m.Problems()); !strings.Contains(found, "under a removed root, which peers reject") {
+			t.Errorf("with the refusal %v: %q", c.Refusal, found)
+		}
+	}
+	c.Refusal = nil
+	w.doc.State(domain).Rotation = &document.Rotation{Kind: document.KindRoot}
+	if found := m.Problems(); len(found) > 0 {
+		t.Errorf("during a rotation: %s", describe(found))
 	}
 }

@@ -25,12 +25,12 @@ func TestConfig(t *testing.T) {
 		{Name: "own", Issuer: "https://own.example", Audiences: []string{"chancery"}, InCluster: true},
 		{Name: "far", Issuer: "https://far.example", Audiences: []string{"chancery"}, Kubeconfig: "/far"},
 	}))
-	s, err := Parse(&Config{Enabled: true}, all)
+	s, err := Parse(&Config{}, all)
 	if err != nil || s.Cluster.Name != "own" || s.MaxDuration != 2160*time.Hour || s.quota != 200 {
 		t.Errorf("the defaults: %+v, %v", s, err)
 	}
-	if s, err := Parse(&Config{Quota: 5}, all); s != nil || err != nil {
-		t.Errorf("without enabled: %+v, %v", s, err)
+	if s, err := Parse(&Config{Enabled: new(false), Quota: 5}, all); s != nil || err != nil {
+		t.Errorf("turned off: %+v, %v", s, err)
 	}
 	for key, configs := range map[string][]Config{
 		"maxDuration":   {{MaxDuration: "59m"}, {MaxDuration: "2161h"}, {MaxDuration: "long"}},
@@ -40,7 +40,6 @@ func TestConfig(t *testing.T) {
 		"grants[0]":     {{Grants: []dnsnames.Grant{{Namespace: "edge"}}}},
 	} {
 		for _, c := range configs {
-			c.Enabled = true
 			if _, err := Parse(&c, all); err == nil || !strings.Contains(err.Error(), "certManager."+key) {
 				t.Errorf("%+v: %v", c, err)
 			}

@@ -23,8 +23,8 @@ const (
 // Config is the group certManager of the server's config.
 type Config struct {
 	// Enabled signs the Certificates whose `issuerRef` is the ClusterIssuer `chancery` in the group `chancery.dev`.
-	// They stay pending until the state has format 15.
-	Enabled bool `json:"enabled,omitempty"`
+	// They stay pending until the state has format 15. Default true, so `certManager: {}` turns the issuer on.
+	Enabled *bool `json:"enabled,omitempty"`
 	// Cluster is the entry of `clusters` that has the Certificates. Default: the one with `inCluster`, or else the only
 	// one with API server access.
 	Cluster string `json:"cluster,omitempty"`
@@ -75,7 +75,7 @@ func Parse(c *Config, all *clusters.Clusters) (*Settings, error) {
 		}
 	}
 	s.grants, err = dnsnames.ParseGrants("certManager.grants", c.Grants)
-	if err != nil || !c.Enabled {
+	if err != nil || (c.Enabled != nil && !*c.Enabled) {
 		return nil, err
 	}
 	s.Cluster, err = all.WithServer("certManager.cluster", cmp.Or(c.Cluster, all.Own()))

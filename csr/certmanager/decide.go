@@ -12,6 +12,7 @@ import (
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/csr"
+	"github.com/chancery-project/chancery/csr/dnsnames"
 	"github.com/chancery-project/chancery/csr/signer"
 	"github.com/chancery-project/chancery/csr/signing"
 	"github.com/chancery-project/chancery/internal/text"
@@ -65,8 +66,7 @@ func (d *decider) issue(
 	if refusal != nil {
 		return nil, refusal
 	}
-	tenant := d.env.Names.Tenant(d.settings.Cluster.Name, d.settings.clusterDomain, r.Namespace, d.settings.grants)
-	n, refusal := authorize(a, id, tenant, d.env.Watch.WebhookHosts())
+	n, refusal := authorize(a, id, d.tenant(r.Namespace), d.env.Watch.WebhookHosts())
 	if refusal != nil {
 		return nil, refusal
 	}
@@ -103,6 +103,19 @@ func (d *decider) issue(
 		Chain: trust.EncodeCertificates(chain...), Roots: trust.EncodeCertificates(by.Roots...),
 		WriteBy: time.Now().Add(maxUnwritten), Message: d.message(a, n, by, order.Certificate.NotAfter),
 	}, nil
+}
+
+func (d *decider) tenant(namespace string) dnsnames.Tenant {
+	return d.env.Names.Tenant(d.settings.Cluster.Name, d.settings.clusterDomain, namespace, d.settings.grants)
+}
+
+// foresee returns why today's rules would refuse the names in a Certificate's Secret, or "".
+func (d *decider) foresee(c *certmanager.Certificate) string {
+	a := &ask{dns: c.Secret.DNSNames, commonName: c.Secret.CommonName}
+	if _, refusal := authorize(a, c.Secret.ID, d.tenant(c.Namespace), nil); refusal != nil && refusal.Final {
+		return refusal.Error()
+	}
+	return ""
 }
 
 // message says how a certificate differs from its request.

@@ -51,6 +51,7 @@ type Issuer struct {
 // Open creates the issuer without contacting the API server.
 func (s *Settings) Open(env Env) *Issuer {
 	d := &decider{settings: s, env: env, throttle: newThrottle(s.quota), refusals: signer.NewRefusalLog(env.Env)}
+	env.Watch.Foresee(d.foresee)
 	name := "clusterissuers." + certmanager.IssuerGroup + "/" + certmanager.IssuerName
 	kinds := map[string]signer.Kind{name: &requests{watch: env.Watch, decider: d}}
 	return &Issuer{

@@ -52,7 +52,8 @@ func (r *retrier) step(ctx context.Context) error {
 
 func (r *retrier) isDue(c *certmanager.Certificate) bool {
 	f := c.Refusal
-	if f == nil || !f.Final || !f.Since.Before(r.started) || c.Issuing || c.Leaving || r.tried[c.UID] {
+	failedEarlier := f != nil && f.Final && !f.Since.IsZero() && f.Since.Before(r.started)
+	if !failedEarlier || c.Issuing || c.Leaving || r.tried[c.UID] {
 		return false
 	}
 	says := func(reason string) bool { return strings.Contains(f.Message, reason+": ") }

@@ -68,9 +68,19 @@ func (t Tenant) Names(asked []string) (issued, omitted []string, _ *csr.Denial) 
 		return nil, nil, deny(csr.ReasonNameNotAllowed, issued[hostname.MaxNames],
 			fmt.Sprintf("exceeds the limit of %d names; use a wildcard, or several Certificates", hostname.MaxNames))
 	case len(issued) == 0 && len(omitted) > 0:
-		return nil, nil, t.refuses(omitted[0])
+		return nil, nil, t.refusesShort(omitted[0])
 	}
 	return issued, omitted, nil
+}
+
+// refusesShort denies a request that has only names to leave out. It suggests the long form of the first, if it has one.
+func (t Tenant) refusesShort(name string) *csr.Denial {
+	long := strings.TrimSuffix(name, "."+t.namespace) + "." + t.namespace + ".svc"
+	if t.reservedFor(name) != "" || hostname.IsLoopback(name) || t.refuses(long) != nil {
+		return t.refuses(name)
+	}
+	return deny(csr.ReasonNameNotAllowed, name, "could also name another host, and is left out, so no name remains; "+
+		"add "+long+" to dnsNames, or ask an admin to add the short name to certManager.grants")
 }
 
 // CommonName returns nil if the namespace may have a common name as it is written. Programs take a common name as a

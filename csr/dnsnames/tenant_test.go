@@ -41,6 +41,8 @@ func TestNamesOfATenant(t *testing.T) {
 		{"prod", "db.prod db.prod.svc localhost 127.0.0.1 kubernetes", "db.prod.svc", ""}, // a top-level domain
 		{"acme", "db.acme db.acme.svc", "db.acme.svc", ""},
 		{"redis", "db-0.redis db-1.redis", "db-1.redis", ""}, // the first is granted to another namespace
+		{"shop", "web web.shop", "", "add web.shop.svc to dnsNames"},
+		{"shop", "web.shop", "", "add web.shop.svc to dnsNames"},
 		{"svc", "web.shop.svc", "", "belongs to another namespace"},
 		{"default", "kubernetes.default", "", "the Kubernetes API server"},
 		{"shop", "secret.shop.svc", "", "dnsNames.deny"},

@@ -128,7 +128,7 @@ func (p *parser) secret(o *requestObject, ready condition) *Secret {
 	}
 	return &Secret{
 		ID: id, Serial: leaf.SerialNumber, IssuerKeyID: slices.Clone(leaf.AuthorityKeyId), DNSNames: leaf.DNSNames,
-		NotBefore: leaf.NotBefore, NotAfter: leaf.NotAfter,
+		CommonName: leaf.Subject.CommonName, NotBefore: leaf.NotBefore, NotAfter: leaf.NotAfter,
 		Chain: p.certificates(rest), Roots: p.certificates(decode(o.Status.CA)),
 		Signed: ready.LastTransitionTime.time(), Message: printable(ready.Message),
 	}

@@ -43,7 +43,7 @@ type Certificate struct {
 	// Issuing means that an issuance is in progress, since IssuingSince. A renewal would add nothing.
 	Issuing      bool
 	IssuingSince time.Time
-	// Refusal says why its next certificate has not been issued, or is nil.
+	// Refusal says why its next certificate has not been issued or will not be, or is nil.
 	Refusal *Refusal
 	// NotAfter and RenewalTime are as cert-manager reports them, or zero.
 	NotAfter, RenewalTime time.Time
@@ -88,6 +88,7 @@ type Secret struct {
 	IssuerKeyID         []byte // the leaf's authority key identifier
 	NotBefore, NotAfter time.Time
 	DNSNames            []string
+	CommonName          string
 	// Chain has the certificates after the leaf in tls.crt, and Roots has those in ca.crt.
 	Chain, Roots []*x509.Certificate
 	// Signed is when the request got its certificate, to the second. Message is what the issuer wrote there: it names
@@ -105,7 +106,8 @@ type Refusal struct {
 	Request string
 	// Message gives the cause and the remedy. A tenant can influence it, so it is bounded and printable.
 	Message string
-	Since   time.Time
+	// Since is zero if the refusal is only foreseen; see Watch.Foresee.
+	Since time.Time
 }
 
 // Window is a recurring time in which a Certificate's owner allows renewals.

@@ -37,12 +37,13 @@ type Watch struct {
 	parser                 parser
 	changed                notify.Signal
 
-	mu       sync.Mutex // guards the rest
-	index    *index
-	bundles  map[string]map[string][]Bundle // by the object's kind and name
-	follower *kube.Reader[*Request]         // nil unless FollowRequests runs
-	lists    Snapshot                       // the lists of the last snapshot
-	listed   time.Time                      // when they were made; zero after a change
+	mu        sync.Mutex // guards the rest
+	index     *index
+	bundles   map[string]map[string][]Bundle // by the object's kind and name
+	follower  *kube.Reader[*Request]         // nil unless FollowRequests runs
+	foresight foresight
+	lists     Snapshot  // the lists of the last snapshot
+	listed    time.Time // when they were made; zero after a change
 }
 
 // NewWatch returns a watch. It sends no request.
@@ -199,6 +200,7 @@ func (w *Watch) list(now time.Time) (s Snapshot) {
 	for _, namespace := range slices.Sorted(maps.Keys(w.index.certificates)) {
 		s.Certificates = append(s.Certificates, w.index.list(namespace, now)...)
 	}
+	w.foresight.apply(s.Certificates, now)
 	for _, byName := range w.bundles {
 		for _, bundles := range byName {
 			for _, b := range bundles {

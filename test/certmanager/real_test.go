@@ -330,8 +330,8 @@ func (l *lifecycle) rotateThroughOutage(t *testing.T, restart func()) {
 	l.awaitOnly(t, func(root string) bool { return root != old })
 }
 
-// grant checks that a refused Certificate is issued as soon as the servers have a grant for it. The rolling restart must
-// not renew any other.
+// grant checks that a refused Certificate is issued as soon as the servers have a grant for it, and is reported once
+// the grant is withdrawn. The rolling restarts must not renew any other.
 func (l *lifecycle) grant(t *testing.T, restart func(config string)) {
 	bystander := l.peers.get("bank").chain[0]
 	x := serviceCase("edge", "gateway")
@@ -341,6 +341,15 @@ func (l *lifecycle) grant(t *testing.T, restart func(config string)) {
 	l.checkCase(t, x)
 	restart("certManager: {enabled: true, grants: [{namespace: edge, names: [www.example.net]}]}")
 	l.awaitAnswer(t, "edge", "gateway-1", "Issued", "")
+	l.awaitCertificate(t, x, func(o *unstructured.Unstructured) bool {
+		status, _, _ := ready(o)
+		return status == "True"
+	})
+	restart("certManager: {}")
+	const foreseen = "its next renewal will fail: NamesNotAllowed"
+	l.says(t, "status", anyExit, "edge/gateway", foreseen)
+	l.says(t, "why certificate/gateway -n edge", 1, foreseen, "!0001-01-01", "!1970-01-01")
+	l.says(t, "rotate plan --root", anyExit, "edge/gateway", foreseen)
 	l.remove(t, Certificates, "edge", "gateway")
 	l.checkHealthy(t)
 	if !l.peers.get("bank").chain[0].Equal(bystander) {

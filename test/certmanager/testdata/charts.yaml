@@ -94,7 +94,7 @@
 - name: barman-cloud-plugin # a bare name alone would be valid for that Service in every namespace
   namespace: cnpg-system
   spec: {commonName: barman-cloud, dnsNames: [barman-cloud], usages: [server auth], renewBefore: 360h}
-  refused: add it to certManager.grants
+  refused: add barman-cloud.cnpg-system.svc to dnsNames
 
 - name: strimzi-broker # good for a listener, but without the subject that makes a broker a superuser
   namespace: kafka

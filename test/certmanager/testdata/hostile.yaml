@@ -9,11 +9,11 @@
 - {name: longer-namespace, spec: {dnsNames: [web.my-tenant.svc]}, refused: belongs to another namespace}
 - {name: own-as-prefix, spec: {dnsNames: [web.tenant.svc.example.net]}, refused: does not end in the cluster's domain}
 - {name: capitals, spec: {dnsNames: [WEB.Shop.SVC.]}, refused: belongs to another namespace}
-- {name: bare, spec: {dnsNames: [web]}, refused: is not a name of namespace tenant}
+- {name: bare, spec: {dnsNames: [web]}, refused: add web.tenant.svc to dnsNames}
 - {name: outside, spec: {dnsNames: [login.example.net]}, refused: add it to certManager.grants}
 - {name: others-grant, spec: {dnsNames: [shop.example.org]}, refused: add it to certManager.grants}
-- {name: top-level, namespace: com, spec: {dnsNames: [bank.com]}, refused: is not a name of namespace com}
-- {name: private-top-level, namespace: internal, spec: {dnsNames: [vault.internal]}, refused: is not a name of}
+- {name: top-level, namespace: com, spec: {dnsNames: [bank.com]}, refused: could also name another host}
+- {name: private-top-level, namespace: internal, spec: {dnsNames: [vault.internal]}, refused: no name remains}
 - {name: api-server, namespace: default, spec: {dnsNames: [kubernetes.default.svc]}, refused: the Kubernetes API server}
 - {name: api-wildcard, namespace: default, spec: {dnsNames: ["*.default.svc"]}, refused: the Kubernetes API server}
 - {name: api-in-own, spec: {dnsNames: [kubernetes.default.svc.tenant.svc]}, refused: the Kubernetes API server}

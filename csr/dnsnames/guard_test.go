@@ -101,8 +101,8 @@ var responses = map[string][2]string{
 		{"metadata": {"namespace": "shop", "name": "manual"}, "spec": {}},
 		{"metadata": {"namespace": "shop", "name": "narrow"}, "spec": {"selector": {"app": "db", "tier": ""}}},
 		{"metadata": {"namespace": "other", "name": "db"}, "spec": {"selector": {"app": "db"}}}`},
-	"pods": {"Pod", `{"metadata": {"namespace": "shop", "name": "plain", "labels": {"app": "db"}}},
-		{"metadata": {"namespace": "shop", "name": "db-0", "labels":
+	"pods": {"Pod", `{"metadata": {"namespace": "shop", "name": "plain", "uid": "1", "labels": {"app": "db"}}},
+		{"metadata": {"namespace": "shop", "name": "db-0", "uid": "2", "labels":
 			{"app": "db", "chancery.dev/dns-names": "true", "statefulset.kubernetes.io/pod-name": "db-0"}}}`},
 }
 

@@ -73,7 +73,7 @@ func (t Tenant) Names(asked []string) (issued, omitted []string, _ *csr.Denial) 
 	return issued, omitted, nil
 }
 
-// refusesShort denies a request that has only names to leave out. It suggests the long form of the first, if it has one.
+// refusesShort denies a request that has only names to leave out. It suggests the long form of the first.
 func (t Tenant) refusesShort(name string) *csr.Denial {
 	long := strings.TrimSuffix(name, "."+t.namespace) + "." + t.namespace + ".svc"
 	if t.reservedFor(name) != "" || hostname.IsLoopback(name) || t.refuses(long) != nil {
@@ -151,7 +151,8 @@ func (t Tenant) ownsShort(name string) bool {
 // another name that the request has and the namespace owns.
 func (t Tenant) isShort(name string, asked []string) bool {
 	abbreviates := func(long string) bool { return strings.HasPrefix(long, name+".") && t.owns(long) }
-	return !t.owns(name) && (!strings.Contains(name, ".") || strings.HasSuffix(name, "."+t.namespace) ||
+	inNamespace := strings.HasSuffix(name, "."+t.namespace) && !isServiceName(name)
+	return !t.owns(name) && (!strings.Contains(name, ".") || inNamespace ||
 		hostname.IsLoopback(name) || name == "localhost.localdomain" || slices.ContainsFunc(asked, abbreviates))
 }
 

@@ -34,9 +34,24 @@ type Evidence struct {
 func (e *Evidence) Count() int {
 	s := e.cluster.Snapshot()
 	if s.Err != nil {
-		return max(1, len(s.Certificates))
+		return max(1, countInUse(s))
 	}
-	return len(s.Certificates)
+	return countInUse(s)
+}
+
+// inUse reports whether a Certificate's Secret may have a certificate of this CA, or is about to get one.
+func inUse(c *certmanager.Certificate) bool {
+	return c.Content == certmanager.Issued || c.Content == certmanager.Unknown || c.Next != nil
+}
+
+func countInUse(s *certmanager.Snapshot) int {
+	n := 0
+	for _, c := range s.Certificates {
+		if inUse(c) {
+			n++
+		}
+	}
+	return n
 }
 
 // Report implements phases.Secrets.
@@ -47,7 +62,7 @@ func (e *Evidence) Report(s *document.DomainState, now time.Time) (out phases.Se
 	}
 	snapshot := e.cluster.Snapshot()
 	j := e.judge(NewTarget(s, e.revocations.Revoked(), now))
-	out.Total = len(snapshot.Certificates)
+	out.Total = countInUse(snapshot)
 	out.Responding = j.moving
 	if snapshot.Err != nil {
 		if !j.leavesStalled || j.moving {
@@ -103,15 +118,14 @@ func (e *Evidence) Foresee(urgent, theft bool, now time.Time) (_ time.Duration, 
 		obstacles = append(obstacles, unreadable(snapshot.Err))
 	}
 	for _, c := range snapshot.Certificates {
-		inUse := c.Content == certmanager.Issued || c.Content == certmanager.Unknown
-		if len(obstacles) == maxForeseen || !inUse {
+		if len(obstacles) == maxForeseen || !inUse(c) {
 			continue
 		}
 		if w, is := obstacle(c, "needs three renewals", theft, now); is {
 			obstacles = append(obstacles, w)
 		}
 	}
-	return roundTime(len(snapshot.Certificates), urgent), obstacles
+	return roundTime(countInUse(snapshot), urgent), obstacles
 }
 
 // roundTime estimates how long it takes to renew n Secrets.

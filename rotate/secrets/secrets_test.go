@@ -277,3 +277,14 @@ func TestWhatHoldsDistribute(t *testing.T) {
 		}
 	}
 }
+
+func TestACertificateWithoutASecretIsNotCounted(t *testing.T) {
+	f := newFixture(t, document.ReasonRequested)
+	f.add("a", "issued")
+	refused := f.add("a", "refused")
+	refused.Content = certmanager.Empty
+	refused.Secret = nil
+	if n, report := f.Evidence.Count(), f.Evidence.Report(f.state(), time.Now()); n != 1 || report.Total != 1 {
+		t.Errorf("the plan counts %d Secrets and the gate %d, want 1", n, report.Total)
+	}
+}

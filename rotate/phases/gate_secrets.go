@@ -5,6 +5,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/document/wait"
+	"github.com/chancery-project/chancery/internal/clock"
 )
 
 // Secrets is the evidence about the certificates that cert-manager keeps in Secrets; see package rotate/secrets. It
@@ -48,6 +49,9 @@ func secretsGate(in *phaseInput) Gate {
 		Name: GateSecrets, Passed: len(report.Waits) == 0, Have: uint64(report.Total - report.Lagging),
 		Want: uint64(report.Total), omitted: max(0, report.Lagging-len(report.Waits)), outdated: report.Outdated,
 		responding: report.Responding,
+	}
+	if until := AbsentUntil(in.state, in.now); !until.IsZero() && !g.Passed { // a stalled Secret is left behind then
+		g.Until = clock.Later(until, in.now).Add(AbsentMargin)
 	}
 	for _, w := range report.Waits {
 		g.add(w)

@@ -9,6 +9,7 @@ import (
 	"math/big"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -21,6 +22,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document/wait"
 	"github.com/chancery-project/chancery/ca/revocation"
 	"github.com/chancery-project/chancery/kube/certmanager"
+	"github.com/chancery-project/chancery/rotate/phases"
 	"github.com/chancery-project/chancery/trust/pki"
 	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
@@ -286,5 +288,22 @@ func TestACertificateWithoutASecretIsNotCounted(t *testing.T) {
 	refused.Secret = nil
 	if n, report := f.Evidence.Count(), f.Evidence.Report(f.state(), time.Now()); n != 1 || report.Total != 1 {
 		t.Errorf("the plan counts %d Secrets and the gate %d, want 1", n, report.Total)
+	}
+}
+
+// The status says how long a stolen key stays trusted only if each gate that waits has a limit.
+func TestOnlyATheftLimitsTheGate(t *testing.T) {
+	for _, reason := range []document.Reason{document.ReasonRequested, document.ReasonCompromised} {
+		f := newFixture(t, reason)
+		f.add("a", "lagging")
+		gates := phases.Gates(f.doc, catest.Domain, phases.Evidence{Secrets: f.Evidence}, time.Now())
+		g := gates[slices.IndexFunc(gates, func(g phases.Gate) bool { return g.Name == phases.GateSecrets })]
+		var want time.Time
+		if reason == document.ReasonCompromised {
+			want = f.state().Rotation.Started.Add(phases.AbsentWait + phases.AbsentMargin)
+		}
+		if g.Passed || !g.Until.Equal(want) {
+			t.Errorf("%s: the gate waits until %s, want %s", reason, g.Until, want)
+		}
 	}
 }

@@ -23,8 +23,8 @@ const (
 	reasonFailed  = "Failed"
 )
 
-const notApproved = "it is not approved; cert-manager's approver needs the verb approve on the signers " +
-	"clusterissuers.chancery.dev/*, and issuerRef needs the kind " + IssuerKind
+const notApproved = "it is not approved; issuerRef needs the kind " + IssuerKind + ", and cert-manager's approver " +
+	"needs the verb approve on the signers clusterissuers.chancery.dev/*"
 
 const (
 	// maxCSR bounds the encoded CSR that is kept. A longer one is cut, and then refused as invalid.

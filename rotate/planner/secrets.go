@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/rotate/phases"
 )
@@ -43,8 +44,16 @@ func (rd *Readers) secretWaits(q Request, now time.Time) (f foreseen) {
 	return f
 }
 
-// secretNotes counts the Secrets for a plan.
-func (rd *Readers) secretNotes(q Request) []string {
+// secretNotes counts the Secrets for a plan. With `certManager` off, it names those that the rotation cannot reach.
+func (rd *Readers) secretNotes(doc *document.Document, q Request, now time.Time) []string {
+	var until time.Time
+	for _, l := range doc.Logs {
+		until = clock.Later(until, l.SecretsUntil)
+	}
+	if rd.config.Secrets == nil && q.replacesRoot() && until.After(now) {
+		return []string{"certManager is off, so the rotation leaves behind any Secret that still has a certificate of " +
+			"this CA; those may be valid until " + text.Time(until)}
+	}
 	if !rd.changesSecrets(q) {
 		return nil
 	}

@@ -51,12 +51,13 @@ func skipUnlessNamed(t *testing.T) {
 
 // notSimulated has the commands that use a server and are no operation of the simulation, besides the lists.
 var notSimulated = map[string]string{
-	"backup":         "is another name of `state export`",
-	"bootstrap init": "needs a Kubernetes API server",
-	"config reload":  "does what the operation `reload` does",
-	"mesh external":  "only reads",
-	"policy convert": "only reads",
-	"spire share":    "changes SPIRE, and not the CA",
+	"backup":              "is another name of `state export`",
+	"bootstrap init":      "needs a Kubernetes API server",
+	"config reload":       "does what the operation `reload` does",
+	"mesh external":       "only reads",
+	"policy convert":      "only reads",
+	"spire share":         "changes SPIRE, and not the CA",
+	"trust prune-bundles": "changes the caBundles of a cluster, and not the CA",
 }
 
 func TestSimulationRunsEveryCommand(t *testing.T) {

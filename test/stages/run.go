@@ -262,7 +262,8 @@ func (r *runner) goTest(s step) []string {
 }
 
 func (r *runner) test(ctx context.Context, j *job, s step, log io.Writer, module string, args []string) error {
-	cmd := r.command(ctx, j, module, j.environment(s), slices.Concat(r.goTest(s), s.testFlags(r.tree), args)...)
+	args = slices.Concat(r.goTest(s), s.testFlags(r.tree, j.yields), args)
+	cmd := r.command(ctx, j, module, j.environment(s), args...)
 	events, writer := io.Pipe()
 	cmd.Stdout = writer
 	cmd.Stderr = writer

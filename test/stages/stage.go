@@ -173,9 +173,14 @@ func (s step) buildFlags() []string {
 	return flags
 }
 
-// testFlags returns the flags that select and run the step's tests.
-func (s step) testFlags(t *tree) []string {
-	flags := []string{"-json", "-timeout=" + (stageLimit + s.Overtime).String()}
+// testFlags returns the flags that select and run the step's tests. If they yield, their time depends on the other
+// stages, so the timeout is twice as long.
+func (s step) testFlags(t *tree, yields bool) []string {
+	timeout := stageLimit + s.Overtime
+	if yields {
+		timeout *= 2
+	}
+	flags := []string{"-json", "-timeout=" + timeout.String()}
 	only := s.Only
 	if only == nil && s.Kind != anyTest {
 		for _, test := range s.tests(t) {

@@ -25,6 +25,7 @@ const (
 		Operator: DescribeServer ListSVIDs PlanRevocation
 		Registrations: ApplyRegistrations CreateRegistration DeleteRegistration ListRegistrations UpdateRegistration
 		Relay: Call
+		Secrets: InspectCertificate
 		Traffic: DescribeCall`
 	viewerCalls = `
 		Access: RefreshAdminCertificate WhoAmI
@@ -40,6 +41,7 @@ const (
 		Operator: CopyLog DescribeServer Diagnose ListAuditRecords ListSVIDs PlanRevocation ProveSerial SearchLog
 		Registrations: ListRegistrations
 		Relay: Call
+		Secrets: GetRootHistory InspectCertificate SurveySecrets
 		SPIRE: ComparePods GetFollowed
 		Traffic: DescribeCall`
 	adminCalls = viewerCalls + `

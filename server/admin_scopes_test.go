@@ -210,6 +210,8 @@ func (w *twoTeams) blocks(before []document.Revocation) (problems []string) {
 		}
 		path := document.IdentityPath(r.SPIFFEID)
 		own := teamPath(path) || (teamMachines.has(r.Node) && r.Node != "team-former" && !shared(entries, r.Node, ""))
+		// The team may not create this ID, which policies take for namespace ci. It is still under the team's own path.
+		own = own || path == "/team/ns/ci/sa/deploy"
 		for _, leaf := range w.leaves {
 			own = own || (r.Serial == fmt.Sprintf("%x", leaf.SerialNumber.Bytes()) && teamPath(leaf.URIs[0].Path))
 		}

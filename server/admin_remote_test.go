@@ -379,7 +379,7 @@ func TestClientVerifiesTheServer(t *testing.T) {
 	conn := must(client.Dial(ctx, both))
 	defer conn.Close()
 	s.wantCaller(conn, alice+" admin")
-	all, err := client.DialAll(ctx, both)
+	all, err := client.DialAll(ctx, both, nil)
 	if len(all) != 1 || !errors.Is(err, client.ErrUnreachable) || !strings.Contains(err.Error(), down) {
 		t.Fatalf("got %d connections and %v", len(all), err)
 	}

@@ -129,13 +129,10 @@ func Dial(ctx context.Context, address string) (*Conn, error) {
 
 // DialAll connects to every server of an address, and through them to the other replicas. If some of its servers are
 // unreachable or unsupported, it returns the connections to the others and an error that names those that failed.
-func DialAll(ctx context.Context, address string) ([]*Conn, error) {
-	return dialExcept(ctx, address, nil)
-}
-
-// dialExcept does the work of DialAll. open is a connection that the caller already has, or nil. Its server is not
-// dialed again, and it is not part of the result.
-func dialExcept(ctx context.Context, address string, open *Conn) ([]*Conn, error) {
+//
+// open is a connection that the caller already has, or nil. Its server is not dialed again, and it is not part of the
+// result.
+func DialAll(ctx context.Context, address string, open *Conn) ([]*Conn, error) {
 	all, err := resolve(ctx, address)
 	if err != nil {
 		return nil, err

@@ -91,7 +91,7 @@ func TestOnlyAServerThatIsTooOldIsRefused(t *testing.T) {
 func TestARefusedServerIsNamedBesideTheOthers(t *testing.T) {
 	conns, err := DialAll(t.Context(), addressOf(t,
 		&describing{description: &adminv1.ServerDescription{Replica: "a"}},
-		&describing{description: &adminv1.ServerDescription{Replica: "b", Release: "devel"}}))
+		&describing{description: &adminv1.ServerDescription{Replica: "b", Release: "devel"}}), nil)
 	if len(conns) != 1 || conns[0].Name != "pod-b" {
 		t.Fatalf("got %d connections and %v", len(conns), err)
 	}

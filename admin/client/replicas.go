@@ -65,7 +65,7 @@ func DialPeers(ctx context.Context, address string, first *Replica) *Replicas {
 	if first != nil {
 		open = first.Conn
 	}
-	conns, failure := dialExcept(dialing, address, open)
+	conns, failure := DialAll(dialing, address, open)
 	described, errs := Parallel(ctx, conns, describeTimeout, Identify)
 	all := &Replicas{Address: address, Failure: failure, borrowed: first}
 	if first != nil {

@@ -291,7 +291,7 @@ func testPods(t *testing.T, f *fixture) {
 	f.serve("chancery-1", nil)
 	f.serve("chancery-2", issue(f.root, pkix.Name{CommonName: "web"}, "spiffe://example.org/ns/a/sa/web"))
 	f.expect(alice, "chancery-0 kubernetes:alice")
-	conns, err := client.DialAll(t.Context(), alice)
+	conns, err := client.DialAll(t.Context(), alice, nil)
 	if got := fmt.Sprint(err); len(conns) != 1 || !strings.Contains(got, "chancery-1: TLS handshake: connection refused") ||
 		!strings.Contains(got, "sa/web, which is not a server's") {
 		t.Fatalf("%d connections, and %v", len(conns), err)
@@ -314,7 +314,7 @@ func testPods(t *testing.T, f *fixture) {
 		}
 		return nil
 	})
-	all := must(client.DialAll(t.Context(), alice))
+	all := must(client.DialAll(t.Context(), alice, nil))
 	for _, conn := range all {
 		conn.Close()
 	}

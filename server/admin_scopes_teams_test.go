@@ -262,6 +262,8 @@ func (g requests) text(message, field string) string {
 		return g.oneOf("", g.from(teamPaths))
 	case field == "id" && message == "DeleteJoinTokenRequest":
 		return fmt.Sprintf("%012x", g.IntN(4))
+	case field == "namespace" && message == "InspectCertificateRequest":
+		return g.oneOf("", "team", "team2")
 	case field == "id":
 		all := rows.Registrations.Find(g.w.state.rows)
 		return all[g.IntN(len(all))].Name

@@ -307,3 +307,17 @@ func TestOnlyATheftLimitsTheGate(t *testing.T) {
 		}
 	}
 }
+
+// A server whose clock is ahead dates its certificates in the future. A small difference between clocks is normal.
+func TestASecretThatIsNotValidYetIsRenewedAtOnce(t *testing.T) {
+	f := newFixture(t, document.ReasonRequested)
+	now := time.Now()
+	for ahead, want := range map[time.Duration]Reason{-time.Minute: "", 5 * time.Second: "", 2 * time.Hour: Postdated} {
+		c := f.add("shop", "web")
+		c.Secret.Roots = []*x509.Certificate{f.old, f.new}
+		c.Secret.NotBefore = now.Add(ahead)
+		if got, urgent := NewTarget(f.state(), f.revoked, now).Due(c); got != want || urgent != (want != "") {
+			t.Errorf("valid in %s: due for %q, urgent %t; want %q", ahead, got, urgent, want)
+		}
+	}
+}

@@ -19,6 +19,7 @@ type Reason string
 // The reasons, in the order in which they are checked.
 const (
 	Revoked       Reason = "its certificate is revoked"
+	Postdated     Reason = "its certificate is not valid yet, as after a wrong clock"
 	StolenRoot    Reason = "it has a stolen root"
 	OtherRoot     Reason = "its certificate is not under the root that signs now"
 	LacksRoot     Reason = "its ca.crt lacks a root"
@@ -27,6 +28,9 @@ const (
 	OtherChain    Reason = "the cross-certificate was stopped or resumed"
 	Unknown       Reason = "its contents are not known"
 )
+
+// maxSkew is how far the clock of the replica that signed a certificate may be ahead, without a renewal.
+const maxSkew = time.Minute
 
 // Target is what the CA would give each Secret now. It is for one goroutine.
 type Target struct {
@@ -79,6 +83,8 @@ func (t *Target) Due(c *certmanager.Certificate) (_ Reason, urgent bool) {
 		return "", false
 	case t.isRevoked(c.Secret):
 		return Revoked, true
+	case c.Secret.NotBefore.After(t.now.Add(maxSkew)): // cert-manager would leave it unusable until then
+		return Postdated, true
 	case waits:
 		return "", false
 	}

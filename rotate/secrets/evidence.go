@@ -44,15 +44,7 @@ func inUse(c *certmanager.Certificate) bool {
 	return c.Content == certmanager.Issued || c.Content == certmanager.Unknown || c.Next != nil
 }
 
-func countInUse(s *certmanager.Snapshot) int {
-	n := 0
-	for _, c := range s.Certificates {
-		if inUse(c) {
-			n++
-		}
-	}
-	return n
-}
+func countInUse(s *certmanager.Snapshot) int { return collect.Count(s.Certificates, inUse) }
 
 // Report implements phases.Secrets.
 func (e *Evidence) Report(s *document.DomainState, now time.Time) (out phases.SecretsReport) {

@@ -22,9 +22,20 @@ const (
 	// jobEnv names the file with a child's job. The child replaces its content with the result.
 	jobEnv = "CHANCERY_SIMULATION_JOB"
 
-	// jobTimeout is the real time after which a job counts as deadlocked.
-	jobTimeout = 5 * time.Minute
+	// longestJob is the real time after which a job counts as deadlocked, in a test without a timeout.
+	longestJob = 15 * time.Minute
+	// reportTime is what a test needs to report a deadlocked job before its own timeout.
+	reportTime = 30 * time.Second
 )
+
+// jobTimeout returns the real time after which a job counts as deadlocked. That is all the time which the test has
+// left, because a job's duration depends on the processors' other work, and CI runs it at a low priority.
+func jobTimeout(t *testing.T) time.Duration {
+	if end, limited := t.Deadline(); limited {
+		return max(time.Until(end)-reportTime, time.Second)
+	}
+	return longestJob
+}
 
 // ChildTest is the name of the test that must call Child.
 const ChildTest = "TestSimulationChild"
@@ -64,7 +75,7 @@ func Run(t *testing.T, job Job) (r Result) {
 	if err := os.WriteFile(file, data, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	args := []string{"-test.run=^" + ChildTest + "$", "-test.timeout=" + jobTimeout.String()}
+	args := []string{"-test.run=^" + ChildTest + "$", "-test.timeout=" + jobTimeout(t).String()}
 	if job.Logs {
 		args = append(args, "-test.v")
 	}

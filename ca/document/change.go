@@ -91,6 +91,7 @@ func (s *DomainState) reissue(version uint64, now time.Time) {
 		r.Since = now
 	}
 	r.Spread = time.Time{}
+	r.Delivered = time.Time{}
 }
 
 // Rotating returns the rotation in progress, or nil. Callers must not change it.

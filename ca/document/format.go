@@ -25,6 +25,9 @@ const NewestFormat = 15
 // so they would publish it with the wrong algorithm, and fail to sign.
 const FormatES384 = 15
 
+// FormatRestarts is the first format with Rotation.Delivered, without which the servers restart no pods.
+const FormatRestarts = 15
+
 // checkFormat returns an error if the document has something that its Format does not allow.
 func (d *Document) checkFormat() error {
 	needs := func(what string, format int) error {
@@ -36,12 +39,15 @@ func (d *Document) checkFormat() error {
 		return needs("a certificate in a Secret", FormatSecrets)
 	}
 	signsSecrets := func(a Authority) bool { return a.State == StateSecrets }
+	restartsPods := func(r PastRotation) bool { return !r.Delivered.IsZero() }
 	for _, s := range d.Domains {
 		switch {
 		case d.Format < FormatES384 && slices.ContainsFunc(s.JWTKeys.Published(), isP384):
 			return needs("an ES384 key", FormatES384)
 		case d.Format < FormatSecrets && slices.ContainsFunc(s.Authorities, signsSecrets):
 			return needs("an issuer of Secrets", FormatSecrets)
+		case d.Format < FormatRestarts && slices.ContainsFunc(s.Past.with(s.Rotation), restartsPods):
+			return needs("a rotation that restarts pods", FormatRestarts)
 		}
 	}
 	return nil

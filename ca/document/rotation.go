@@ -93,6 +93,9 @@ type Rotation struct {
 	// or if there are no such consumers. If the gate waits for files whose use nothing confirms, Spread is when the
 	// last of those files was written.
 	Spread time.Time `json:"spread,omitzero"`
+	// Delivered is when every replica, published copy and volume had the roots of distribute or retire. A container that
+	// started later has loaded them. It is recorded only if some pod asks for restarts, and needs FormatRestarts.
+	Delivered time.Time `json:"delivered,omitzero"`
 	// Deadline is when a rotation for a compromised key proceeds without the consumers that still lag. It is zero if
 	// the rotation waits for them.
 	Deadline time.Time `json:"deadline,omitzero"`

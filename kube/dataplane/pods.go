@@ -105,3 +105,11 @@ func OfClient(api, caller, requested string) Enforcer {
 	}
 	return Istio
 }
+
+// WorkloadOf returns the workload that a pod's owner stands for: the Deployment of a ReplicaSet, or the owner itself.
+func WorkloadOf(kind, name string, labels map[string]string) (_, _ string) {
+	if short, ok := strings.CutSuffix(name, "-"+labels["pod-template-hash"]); ok && kind == "ReplicaSet" {
+		return "Deployment", short
+	}
+	return kind, name
+}

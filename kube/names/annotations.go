@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/kube/reload"
 	"github.com/chancery-project/chancery/trust/tlsprobe"
 )
 
@@ -29,6 +30,7 @@ var AnnotationChecks = map[string]func(value string) error{
 	ProbeAnnotation:        func(v string) error { _, err := tlsprobe.ParseAll(v); return err },
 	KeysInMemoryAnnotation: checkBool,
 	RenewsAnnotation:       checkBool,
+	reload.Annotation:      func(v string) error { _, err := reload.Parse(strings.TrimSpace(v)); return err },
 	keyTypeAnnotation: func(v string) error {
 		if !slices.Contains([]string{"p256", "p384", "rsa"}, v) {
 			return errors.New("the pod gets no SVID; use p256, p384 or rsa")

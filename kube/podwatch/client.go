@@ -12,6 +12,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/chancery-project/chancery/kube"
+	"github.com/chancery-project/chancery/kube/reload"
 	"github.com/chancery-project/chancery/kube/volumes"
 )
 
@@ -52,11 +53,14 @@ func NewClient(cfg *rest.Config, transport *http.Client) (c Client, err error) {
 type briefPod struct{ corev1.Pod }
 
 // needsWhole reports whether an encoded pod must be decoded in full, because its record depends on its volumes and
-// containers. That is so for a pending pod with a volume of the driver (see waitOf), and for any pod with a volume of
-// files (see volumes.Use). A running pod that is merely injected has no such volume. The search for substrings may say
-// yes too often, which is harmless.
+// containers. That is so for a pending pod with a volume of the driver (see waitOf), for any pod with a volume of files
+// (see volumes.Use), and for one with the annotation of package reload. A running pod that is merely injected has no
+// such volume. The search for substrings may say yes too often, which is harmless.
 func needsWhole(data []byte) bool {
-	const spec, status, phase = 2, 3, 1 // protobuf field numbers
+	const metadata, spec, status, phase = 1, 2, 3, 1 // protobuf field numbers
+	if bytes.Contains(kube.Field(data, metadata), []byte(reload.Annotation)) {
+		return true
+	}
 	if string(kube.Field(kube.Field(data, status), phase)) == string(corev1.PodPending) {
 		return bytes.Contains(data, []byte(volumes.Driver))
 	}

@@ -11,6 +11,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
+
+	"github.com/chancery-project/chancery/kube/reload"
 )
 
 // Pod is the record of a pod. It is immutable, and takes about 220 bytes besides its Template.
@@ -32,12 +34,14 @@ type Pod struct {
 // optional holds the parts of a record that most servers do not need.
 type optional struct {
 	proxies []Proxy
+	reload  *reload.Profile
 	details string    // see detailsOf
 	shared  *optional // keeps the shared details in the watch's weak map
 }
 
 func (o *optional) equal(to *optional) bool {
-	return o == to || (o != nil && to != nil && o.details == to.details && reflect.DeepEqual(o.proxies, to.proxies))
+	return o == to || (o != nil && to != nil && o.details == to.details && reflect.DeepEqual(o.proxies, to.proxies) &&
+		reflect.DeepEqual(o.reload, to.reload))
 }
 
 // Proxy is a container with Linkerd's roots.
@@ -60,6 +64,15 @@ func (p *Pod) Proxies() []Proxy {
 		return nil
 	}
 	return p.optional.proxies
+}
+
+// Reload returns the pod's profile if it has the annotation chancery.dev/reload, or with Needs.Restarts. Otherwise it
+// returns nil.
+func (p *Pod) Reload() *reload.Profile {
+	if p.optional == nil {
+		return nil
+	}
+	return p.optional.reload
 }
 
 // CompareAge orders the pods of a namespace, oldest first.
@@ -99,11 +112,7 @@ func (w *Watch) Record(o *corev1.Pod) *Pod {
 		data := detailsOf(o)
 		p.optional = w.details.get(sha256.Sum256(data), func() *optional { return &optional{details: string(data)} })
 	}
-	if w.needs.Proxies != nil {
-		if proxies := w.needs.Proxies(o); proxies != nil {
-			p.optional = &optional{proxies: proxies, details: p.details(), shared: p.optional}
-		}
-	}
+	p.optional = w.withOwnParts(o, p.details(), p.optional)
 	old := w.Get(p.Namespace, p.Name)
 	if old == nil || old.UID != p.UID {
 		both := p.Name + p.UID // one allocation wastes less than two
@@ -120,6 +129,21 @@ func (w *Watch) Record(o *corev1.Pod) *Pod {
 	p.Name = old.Name
 	p.UID = old.UID // reuse the strings, because indexes still refer to the old ones
 	return p
+}
+
+// withOwnParts returns a pod's optional parts. shared has those that its replicas have in common, and may be nil.
+func (w *Watch) withOwnParts(o *corev1.Pod, details string, shared *optional) *optional {
+	own := optional{details: details, shared: shared}
+	if w.needs.Proxies != nil {
+		own.proxies = w.needs.Proxies(o)
+	}
+	if w.needs.Restarts || o.Annotations[reload.Annotation] != "" {
+		own.reload = reload.ProfileOf(o)
+	}
+	if own.proxies == nil && own.reload == nil {
+		return shared
+	}
+	return new(own)
 }
 
 func ready(s *corev1.PodStatus) bool {

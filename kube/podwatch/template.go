@@ -89,14 +89,6 @@ func entriesOf(all map[string]string, domains ...string) (kept map[string]string
 	return kept
 }
 
-// Owner returns the workload that a pod's owner stands for: the Deployment of a ReplicaSet, or the owner itself.
-func Owner(kind, name string, labels map[string]string) (_, _ string) {
-	if short, ok := strings.CutSuffix(name, "-"+labels["pod-template-hash"]); ok && kind == "ReplicaSet" {
-		return "Deployment", short
-	}
-	return kind, name
-}
-
 // templates holds the Templates that records use, so that equal ones are shared.
 type templates struct{ sharedValues[Template] }
 
@@ -129,7 +121,7 @@ func (ts *templates) of(o *corev1.Pod, needs *Needs) *Template {
 			t.Annotations = nil
 		}
 		if owners := o.OwnerReferences; len(owners) > 0 {
-			t.OwnerKind, t.OwnerName = Owner(owners[0].Kind, owners[0].Name, o.Labels)
+			t.OwnerKind, t.OwnerName = dataplane.WorkloadOf(owners[0].Kind, owners[0].Name, o.Labels)
 		}
 	}
 	if needs.Ports {

@@ -44,6 +44,8 @@ type Needs struct {
 	Ports bool
 	// Details adds Pod.Details.
 	Details bool
+	// Restarts adds Pod.Reload for all pods, and not only for those with the annotation.
+	Restarts bool
 	// Proxies computes Pod.Proxies.
 	Proxies func(*corev1.Pod) []Proxy
 }
@@ -129,12 +131,13 @@ func (w *Watch) Need(n Needs) {
 	own.Mesh = own.Mesh || n.Mesh
 	own.Ports = own.Ports || n.Ports
 	own.Details = own.Details || n.Details
+	own.Restarts = own.Restarts || n.Restarts
 	if n.Proxies != nil {
 		own.Proxies = n.Proxies
 	}
 	// Use the cheapest decoder that has all the needed fields.
 	d := w.config.Client.brief
-	if own.Ports || own.Proxies != nil {
+	if own.Ports || own.Restarts || own.Proxies != nil {
 		d = w.config.Client.whole
 	} else if own.Details {
 		d = w.config.Client.detailed

@@ -12,7 +12,6 @@ import (
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/yamldoc"
 	"github.com/chancery-project/chancery/kube/dataplane"
-	"github.com/chancery-project/chancery/kube/podwatch"
 	"github.com/chancery-project/chancery/kube/volumes"
 	"github.com/chancery-project/chancery/mesh/inject"
 	"github.com/chancery-project/chancery/policy"
@@ -77,7 +76,7 @@ func (in *CheckInput) addPod(o *corev1.Pod) {
 	in.add("Pod", &o.ObjectMeta, corev1.PodSpec{ServiceAccountName: o.Spec.ServiceAccountName, Containers: containers})
 	name := o.Name
 	if owners := o.OwnerReferences; len(owners) > 0 { // the pods of one workload have the same mistakes
-		_, name = podwatch.Owner(owners[0].Kind, owners[0].Name, o.Labels)
+		_, name = dataplane.WorkloadOf(owners[0].Kind, owners[0].Name, o.Labels)
 	}
 	about := func(mistake string) string { return fmt.Sprintf("workload %s/%s: %s", o.Namespace, name, mistake) }
 	in.Warn(lint.Reading, collect.Map(volumes.Check(&o.Spec), about)...)

@@ -15,6 +15,7 @@ import (
 	discoveryv1 "k8s.io/api/discovery/v1"
 
 	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/kube/dataplane"
 	"github.com/chancery-project/chancery/kube/podwatch"
 	"github.com/chancery-project/chancery/mesh"
 	"github.com/chancery-project/chancery/policy"
@@ -136,7 +137,7 @@ func parsePod(o *Object, data []byte) (any, []policy.Problem) {
 		p.Ready = p.Ready || (c.Type == "Ready" && c.Status == "True" && in.Metadata.DeletionTimestamp == nil)
 	}
 	if owners := in.Metadata.OwnerReferences; len(owners) > 0 {
-		p.OwnerKind, p.OwnerName = podwatch.Owner(owners[0].Kind, owners[0].Name, o.Labels)
+		p.OwnerKind, p.OwnerName = dataplane.WorkloadOf(owners[0].Kind, owners[0].Name, o.Labels)
 	}
 	if in.Status.Phase == "Succeeded" || in.Status.Phase == "Failed" {
 		return p, nil // it still shows the addresses that it has given back

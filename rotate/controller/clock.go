@@ -58,7 +58,8 @@ func (g *clockGuard) redateRotation(ctx context.Context, now time.Time) error {
 func isPostdated(doc *document.Document, td trust.Domain, now time.Time) bool {
 	r := doc.Rotating(td)
 	future := func(t time.Time) bool { return clock.Future(t, now) }
-	return future(r.Started) || future(r.Since) || future(r.Spread) || future(r.NotBefore.Add(-maxWindow)) ||
+	return future(r.Started) || future(r.Since) || future(r.Spread) || future(r.Delivered) ||
+		future(r.NotBefore.Add(-maxWindow)) ||
 		slices.ContainsFunc(doc.Logs, func(l document.LogState) bool {
 			return l.DeclaredDead != nil && future(*l.DeclaredDead)
 		})
@@ -84,6 +85,7 @@ func redate(doc *document.Document, r *document.Rotation, now time.Time) {
 		r.Since = now
 	}
 	r.Spread = time.Time{}
+	r.Delivered = clock.Earlier(r.Delivered, now)
 	r.NotBefore = clock.Earlier(r.NotBefore, now.Add(maxWindow))
 	for i := range doc.Logs {
 		if l := &doc.Logs[i]; l.DeclaredDead != nil && clock.Future(*l.DeclaredDead, now) {

@@ -222,6 +222,7 @@ func beginPhase(d *document.Document, r *document.Rotation, p document.Phase, no
 	r.Since = now.UTC()
 	r.Generation = 0
 	r.Spread = time.Time{}
+	r.Delivered = time.Time{}
 	for _, o := range r.Overrides {
 		if !o.Time.Before(r.Since) { // stamped by a clock that is ahead; it must not apply to this phase
 			r.Since = o.Time.Add(time.Nanosecond)

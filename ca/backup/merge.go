@@ -114,6 +114,10 @@ func Merge(
 	if next, err = merged.ReissueBy(seen, by); err != nil {
 		return nil, nil, err
 	}
+	for _, other := range others {
+		next.RecordDropped(other.Document)
+	}
+	next.RecordDropped(base)
 	for name, state := range next.Domains {
 		had := revocationsByID(base.Domains[name])
 		for i := range state.Revocations {

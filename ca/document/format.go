@@ -28,6 +28,9 @@ const FormatES384 = 15
 // FormatRestarts is the first format with Rotation.Delivered, without which the servers restart no pods.
 const FormatRestarts = 15
 
+// FormatDropped is the first format with Import.Dropped.
+const FormatDropped = 15
+
 // checkFormat returns an error if the document has something that its Format does not allow.
 func (d *Document) checkFormat() error {
 	needs := func(what string, format int) error {
@@ -37,6 +40,9 @@ func (d *Document) checkFormat() error {
 	signedSecrets := func(l LogState) bool { return !l.SecretsUntil.IsZero() }
 	if d.Format < FormatSecrets && slices.ContainsFunc(d.Logs, signedSecrets) {
 		return needs("a certificate in a Secret", FormatSecrets)
+	}
+	if d.Format < FormatDropped && d.Imported != nil && len(d.Imported.Dropped) > 0 {
+		return needs("a list of dropped issuers", FormatDropped)
 	}
 	signsSecrets := func(a Authority) bool { return a.State == StateSecrets }
 	restartsPods := func(r PastRotation) bool { return !r.Delivered.IsZero() }

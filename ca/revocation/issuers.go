@@ -1,6 +1,7 @@
 package revocation
 
 import (
+	"maps"
 	"slices"
 	"time"
 
@@ -19,6 +20,8 @@ type issuerSet struct {
 
 	restore    document.Import // the last one; zero if there was none
 	rootsSince time.Time       // see oldestRoot; set only with restore
+	// dropped tells, for each issuer that the restore lists, whether its root is one of the present ones.
+	dropped map[string]bool
 }
 
 // issuersOf returns the issuerSet of a state. restore is the document's last restore, or nil.
@@ -29,6 +32,10 @@ func issuersOf(state *document.DomainState, restore *document.Import) (s issuerS
 	if restore != nil {
 		s.restore = *restore
 		s.rootsSince = oldestRoot(state)
+		s.dropped = map[string]bool{}
+		for _, x := range restore.Dropped {
+			s.dropped[x.ID] = s.dropped[x.ID] || state.Authorities.Get(document.KindRoot, x.Root) != nil
+		}
 	}
 	if r := state.Rotation; r != nil && r.Kind == document.KindRoot && r.Phase == document.PhaseRetire {
 		s.retiring = r
@@ -52,7 +59,8 @@ func issuersOf(state *document.DomainState, restore *document.Import) (s issuerS
 
 // equal reports whether both count the same issuers as removed.
 func (s *issuerSet) equal(o *issuerSet) bool {
-	return s.rotated.Equal(o.rotated) && slices.Equal(s.ids, o.ids) && s.restore.Time.Equal(o.restore.Time)
+	return s.rotated.Equal(o.rotated) && slices.Equal(s.ids, o.ids) && s.restore.Time.Equal(o.restore.Time) &&
+		maps.Equal(s.dropped, o.dropped)
 }
 
 // removed reports whether the document lacks an issuer since a root rotation. Its certificates then need no room on the
@@ -70,21 +78,24 @@ func (s *issuerSet) underRetiringRoot(issuer string, issued time.Time) bool {
 	if r == nil {
 		return false
 	}
-	predatesNewRoot := !r.Back && issued.Before(r.Started) && !s.mayBeLost(issued)
+	predatesNewRoot := !r.Back && issued.Before(r.Started) && !s.mayBeLost(issuer, issued)
 	return issuer == r.FromIssuer || predatesNewRoot || s.undone.Get(document.KindIssuer, issuer) != nil
 }
 
 // underRemovedRoot reports whether a certificate is known to be under a root that a finished rotation has removed.
 func (s *issuerSet) underRemovedRoot(issuer string, issued time.Time) bool {
-	accountedFor := issuer == s.replaced || !s.mayBeLost(issued)
+	accountedFor := issuer == s.replaced || !s.mayBeLost(issuer, issued)
 	return s.removed(issuer) && issued.Before(s.rotated) && accountedFor
 }
 
 // mayBeLost reports whether the last restore may have dropped a certificate's issuer, although its root is trusted.
 // That is possible if the certificate was issued between the export and the restore, when a present root could already
 // sign. For example, a CA that is restored to before the end of a rotation goes through it again, and ends under the
-// same root with another issuer.
-func (s *issuerSet) mayBeLost(issued time.Time) bool {
+// same root with another issuer. The times matter only if no restore has recorded the issuer's root.
+func (s *issuerSet) mayBeLost(issuer string, issued time.Time) bool {
+	if trusted, known := s.dropped[issuer]; known {
+		return trusted
+	}
 	undone := !issued.Before(s.restore.Exported) && !issued.After(s.restore.Time)
 	return undone && !issued.Before(s.rootsSince)
 }

@@ -54,6 +54,15 @@ func TestCertificateOfALostIssuerIsOnNoCRL(t *testing.T) {
 		return issuersOf(&document.DomainState{Rotation: &r}, nil)
 	}
 	restore := document.Import{Exported: earlier, Time: later}
+	// The present root is external, and older than the certificate.
+	droppedUnder := func(root string, restore document.Import) issuerSet {
+		restore.Dropped = []document.DroppedIssuer{{ID: first, Root: root}}
+		s := issuersOf(&document.DomainState{
+			Authorities: document.Authorities{{ID: "present", Kind: document.KindRoot}},
+		}, &restore)
+		s.rotated = later
+		return s
+	}
 	for _, c := range []struct {
 		rotation string
 		issuers  issuerSet
@@ -62,6 +71,9 @@ func TestCertificateOfALostIssuerIsOnNoCRL(t *testing.T) {
 		{"has ended", issuerSet{rotated: later}, 0},
 		{"was repeated after a restore", issuerSet{rotated: later, restore: restore, rootsSince: earlier}, 1},
 		{"created its root after a restore", issuerSet{rotated: later, restore: restore, rootsSince: later}, 0},
+		{"has left the root of a dropped issuer", droppedUnder("removed", restore), 0},
+		{"has returned to that root", droppedUnder("present", restore), 1},
+		{"has returned to it, before another restore", droppedUnder("present", document.Import{Exported: later}), 1},
 		{"replaced its issuer after a restore", issuerSet{rotated: later, restore: restore, replaced: first}, 0},
 		{"retires its issuer", retiring(document.Rotation{Started: earlier, FromIssuer: first}), 0},
 		{"began after it, and retires the root", retiring(document.Rotation{Started: later}), 0},

@@ -98,7 +98,7 @@ var Catalogue = slices.Concat([]Entry{
 		"The plugged-in issuer files are invalid. The server keeps the last good issuer (warning). Without a " +
 			"saved key, it does not start.",
 		"Fix the stated cause or restore the previous files (docs/move-in/existing-ca.md)."},
-}, fleetEntries, presenceEntries, secretEntries, []Entry{
+}, fleetEntries, presenceEntries, secretEntries, restartEntries, []Entry{
 	{"recovery-key.differs", warns,
 		"Clients keep a recovery key that the state lacks, usually after the restore of an older backup. They would " +
 			"not follow a recovery with any other key.",

@@ -30,6 +30,13 @@ func (s *Server) assemble(byName map[string]csr.ClusterConfig) (err error) {
 		}
 	}
 	d := s.distributor
+	s.secrets = openSecrets(state, d, s.certificates)
+	s.restarts, err = openRestarts(state, restartInputs{
+		distributor: d, clusters: s.clusters, secrets: s.secrets, linkerd: s.hooks.Linkerd,
+	})
+	if err != nil {
+		return err
+	}
 	migration := s.assembleRotation()
 	s.jwt = openJWT(state, d)
 	s.following = openFollowing(state, d)
@@ -88,7 +95,7 @@ func (s *Server) assembleDistribution(byName map[string]csr.ClusterConfig) (err 
 	env := OpenEnv{
 		Domain: state.domain, Aliases: c.aliases, Federated: state.federated, Authority: state.authority,
 		Certificate: state.certificate, Clusters: s.clusters, Authenticators: byName, Naming: s.naming,
-		RecordRead: state.reads.Record, Logger: state.logger, Metrics: state.registry,
+		RecordRead: state.reads.Record, Logger: state.logger, Metrics: state.registry, Restarts: c.restarts.Settings,
 	}
 	for _, x := range c.Extended {
 		if err := x.Open(env, &s.hooks); err != nil {
@@ -124,11 +131,10 @@ func (s *Server) assembleRotation() *migrationChecks {
 	}
 	migration.uses = append(migration.uses, s.hooks.FormerUses...)
 	migration.breaks = append(migration.breaks, s.hooks.MigrationBreaks...)
-	s.secrets = openSecrets(state, s.distributor, s.certificates)
 	// The functions below use components that are opened later, but before anything runs.
 	s.rotation = openRotation(state, rotationInputs{
 		distributor: s.distributor, publisher: s.publisher, linkerd: s.hooks.Linkerd, migration: migration,
-		secrets: s.secrets,
+		secrets: s.secrets, restarts: s.restarts.evidence,
 		names: func(f func(string, []string, string)) {
 			s.registrations.Names(f)
 			s.names.Names(f)

@@ -44,6 +44,7 @@ func (s *Server) checks() (all []health.Check) {
 		},
 		func() []health.Finding { return machineProblems(s.machines) },
 		s.rotations.Problems, s.checker.Problems, s.checker.SVIDTypeProblems)
+	add(s.restarts.checks...)
 	add(extensions[AfterSources]...)
 	add(func() []health.Finding {
 		return health.Warn("config.blank", "some settings", "have no value", state.settings.blanks...)

@@ -18,6 +18,7 @@ import (
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/config"
 	"github.com/chancery-project/chancery/machine"
+	"github.com/chancery-project/chancery/rotate/restarts"
 	"github.com/chancery-project/chancery/server/adminapi"
 	"github.com/chancery-project/chancery/server/adminapi/scope"
 	"github.com/chancery-project/chancery/server/sources"
@@ -139,6 +140,9 @@ type Config struct {
 	Signing *signer.Config `json:"signing,omitempty"`
 	// CertManager makes the leader an issuer for cert-manager's Certificates (docs/identities/secrets.md).
 	CertManager *certmanager.Config `json:"certManager,omitempty"`
+	// Restarts lets the leader evict the pods that ask for restarts (docs/operate/rotation.md#restarts). `{}` turns it
+	// on. It needs state format 15.
+	Restarts *restarts.Config `json:"restarts,omitempty"`
 	// Publishing makes the leader publish the local roots to Kubernetes (docs/integrations/kubernetes.md). After
 	// publishing a new root, a rotation waits for twice `kubeletSync` plus `reread`, or for `rotation.readers` if that
 	// is longer.

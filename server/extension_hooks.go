@@ -16,6 +16,7 @@ import (
 	"github.com/chancery-project/chancery/health/enforcement"
 	"github.com/chancery-project/chancery/kube/events"
 	"github.com/chancery-project/chancery/rotate/planner"
+	"github.com/chancery-project/chancery/rotate/restarts"
 	"github.com/chancery-project/chancery/rotate/servercert"
 	"github.com/chancery-project/chancery/server/adminapi"
 	"github.com/chancery-project/chancery/server/adminapi/scope"
@@ -35,6 +36,7 @@ type OpenEnv struct {
 	// Authenticators has each cluster's verifier of tokens, by name.
 	Authenticators map[string]csr.ClusterConfig
 	Naming         *namingserver.Controller // nil if secure naming is not configured
+	Restarts       restarts.Settings        // where the servers may evict pods
 	RecordRead     access.RecordReadFunc
 	Logger         *slog.Logger
 	Metrics        *prometheus.Registry

@@ -8,6 +8,7 @@ import (
 	"github.com/chancery-project/chancery/bundle/siblings"
 	"github.com/chancery-project/chancery/rotate/controller"
 	"github.com/chancery-project/chancery/rotate/planner"
+	"github.com/chancery-project/chancery/rotate/restarts"
 	"github.com/chancery-project/chancery/server/adminapi"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -21,6 +22,7 @@ type rotationInputs struct {
 	distributor *distribute.Distributor
 	publisher   *publish.Publisher // nil if not configured
 	secrets     *secretRenewals    // nil if not configured
+	restarts    *restarts.Evidence // nil without a cluster
 	linkerd     planner.Linkerd    // optional
 	migration   *migrationChecks
 	names       planner.NamesInUse
@@ -54,6 +56,9 @@ func openRotation(s *replicaState, in rotationInputs) *controller.Manager {
 	if in.publisher != nil {
 		config.Publisher = in.publisher
 		config.Propagation = c.publishing.Floor()
+	}
+	if in.restarts != nil {
+		config.Restarts = in.restarts
 	}
 	if in.secrets != nil {
 		config.Secrets = in.secrets.Evidence

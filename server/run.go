@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -44,7 +45,7 @@ func (s *Server) components() []Component {
 	if s.naming != nil {
 		all = append(all, s.naming.Run)
 	}
-	all = append(all, s.services.Components...)
+	all = slices.Concat(all, s.restarts.components, s.services.Components)
 	for _, cluster := range s.clusters {
 		all = append(all, cluster.Run)
 	}

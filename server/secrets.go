@@ -21,6 +21,7 @@ const secretPropagation = 3 * time.Minute
 // secretRenewals carries cert-manager's Secrets through rotations and revocations.
 type secretRenewals struct {
 	*secrets.Controller
+	cluster     secrets.Cluster
 	propagation time.Duration // how long a changed Secret takes to reach its readers
 	components  []Component
 }
@@ -53,6 +54,7 @@ func openSecrets(s *replicaState, d *distribute.Distributor, watch *certmanager.
 	} else if watch == nil {
 		return nil
 	}
+	r.cluster = c.Cluster
 	r.Controller = secrets.New(c)
 	r.components = append(r.components, r.Controller.Run)
 	return r

@@ -64,6 +64,7 @@ type Server struct {
 	events        []*events.Recorder       // one for each cluster with API server access
 	certificates  *certmanager.Watch       // cert-manager's Certificates; nil if not configured
 	secrets       *secretRenewals          // nil if not configured
+	restarts      podRestarts
 	distributor   *distribute.Distributor
 	publisher     *publish.Publisher  // publishes roots to Kubernetes; nil if not configured
 	rotation      *controller.Manager // runs the rotations

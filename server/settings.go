@@ -70,6 +70,7 @@ type Settings struct {
 	signing     *signer.Settings
 	publishing  *publish.Settings
 	certManager *certmanager.Settings
+	restarts    restartSettings
 }
 
 // Load reads a config file. If this process is root, the state that it creates from then on belongs to the owner of the

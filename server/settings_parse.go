@@ -170,6 +170,10 @@ func (s *Settings) parseClusters() (err error) {
 	if err != nil {
 		return err
 	}
+	s.restarts, err = parseRestarts(s.Restarts, s.clusters)
+	if err != nil {
+		return err
+	}
 	s.publishing, err = publish.Parse(s.Publishing, s.Storage.domain, s.clusters)
 	return err
 }

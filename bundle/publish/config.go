@@ -93,6 +93,15 @@ func (p *Settings) Floor() time.Duration {
 	return p.floor
 }
 
+// MapIn returns the name of the ConfigMap with the roots in a cluster, or "" if that gets none.
+func (p *Settings) MapIn(cluster string) string {
+	isIt := func(c clusters.Config) bool { return c.Name == cluster }
+	if p.maps == nil || !(isIt(p.cluster) || slices.ContainsFunc(p.others, isIt)) {
+		return ""
+	}
+	return p.maps.Name
+}
+
 // Parse checks a config; nil gives nil.
 func Parse(c *Config, td trust.Domain, all *clusters.Clusters) (*Settings, error) {
 	if c == nil {

@@ -156,6 +156,9 @@ func (l *linkerdRoots) configMap() (roots []string, changed time.Time) {
 	return l.roots, l.changed
 }
 
+// LinkerdCluster returns the cluster's name.
+func (c *Cluster) LinkerdCluster() string { return c.name }
+
 // LinkerdHolders returns Linkerd's ConfigMap and the live pods with proxies, including pods that have yet to start. It
 // returns an error if some may be missing.
 func (c *Cluster) LinkerdHolders() ([]phases.LinkerdTrust, error) {
@@ -172,7 +175,7 @@ func (c *Cluster) LinkerdHolders() ([]phases.LinkerdTrust, error) {
 	}
 	roots, changed := c.linkerdRoots.configMap()
 	all := []phases.LinkerdTrust{
-		{Namespace: c.linkerdRoots.namespace, Name: names.LinkerdConfigMap, ConfigMap: true, Roots: roots},
+		{Namespace: c.linkerdRoots.namespace, Name: names.LinkerdConfigMap, ConfigMap: true, Roots: roots, Started: changed},
 	}
 	for p := range w.all {
 		if !p.alive(now) {

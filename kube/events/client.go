@@ -33,6 +33,15 @@ func newClient(cluster *kube.API) (*client, error) {
 	return &client{core}, err
 }
 
+// Create creates one Event at once, for something that has happened.
+func Create(ctx context.Context, cluster *kube.API, n Notice) error {
+	c, err := newClient(cluster)
+	if err != nil {
+		return err
+	}
+	return c.create(ctx, n)
+}
+
 // create creates the Event for a notice.
 func (c *client) create(ctx context.Context, n Notice) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
@@ -43,6 +52,10 @@ func (c *client) create(ctx context.Context, n Notice) (err error) {
 			return err // nil if the object was deleted meanwhile
 		}
 	}
+	kind := "Warning"
+	if n.Reason == Restarted {
+		kind = "Normal"
+	}
 	now := text.Time(time.Now())
 	body, err := json.Marshal(map[string]any{
 		"apiVersion": "v1", "kind": "Event",
@@ -50,7 +63,7 @@ func (c *client) create(ctx context.Context, n Notice) (err error) {
 		"involvedObject": map[string]string{
 			"apiVersion": n.APIVersion, "kind": n.Kind, "namespace": n.Namespace, "name": n.Name, "uid": n.UID,
 		},
-		"type": "Warning", "reason": n.Reason, "message": n.Message, "source": map[string]string{"component": "chancery"},
+		"type": kind, "reason": n.Reason, "message": n.Message, "source": map[string]string{"component": "chancery"},
 		"firstTimestamp": now, "lastTimestamp": now, "count": 1,
 	})
 	if err != nil {

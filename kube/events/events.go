@@ -1,4 +1,4 @@
-// Package events tells the authors of Kubernetes objects about their problems, as Warning Events.
+// Package events tells the authors of Kubernetes objects about their problems and restarts, as Events.
 //
 // An Event's name is derived from its object and text, so replicas and restarts never write one twice. The only
 // permission needed is to create Events.
@@ -44,6 +44,8 @@ const (
 	Invalid = "Invalid"
 	Closed  = "Closed" // invalid or over a quota, and it closes its targets
 	Warning = "ValidWithWarnings"
+
+	Restarted = "Restarted" // a pod was evicted; its Event is no warning
 )
 
 // Notice is a current problem of an object.

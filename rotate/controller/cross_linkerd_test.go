@@ -32,6 +32,8 @@ func newLinkerdCluster(w crossSigningReplicas) *linkerdCluster {
 	return l
 }
 
+func (l *linkerdCluster) LinkerdCluster() string { return "main" }
+
 func (l *linkerdCluster) LinkerdHolders() ([]phases.LinkerdTrust, error) {
 	var roots []string
 	for _, a := range l.state().Authorities {

@@ -32,7 +32,8 @@
 //
 // # Failures and undo
 //
-// A planned rotation pauses when a record reports a failure that began during it. If the successor has signed by then,
+// A planned rotation pauses when a record reports a failure that began during it, or a restart that it needs has
+// failed. If the successor has signed by then,
 // the pause sets Rotation.Held: the predecessor signs again, for every identity that has not moved. The set of old
 // leaves can then grow, so the evidence of activate and reissue is void. Whatever ends the pause in those phases begins
 // activate again, and Rotation.NotBefore keeps moving during the hold, as it does before activate.
@@ -68,7 +69,8 @@
 //	readers     readers of published roots: Evidence.Floor has passed since all replicas and copies had the roots;
 //	            programs that poll files: Evidence.Polling has passed since the last unconfirmed files had them
 //	restarts    Linkerd proxies: their pods started with the new root (Evidence.LinkerdTrust), or with the old one
-//	            while the new root's cross-certificate is served
+//	            while the new root's cross-certificate is served;
+//	            pods that ask for restarts: their containers started after they could load it (Evidence.Restarts)
 //	issuers     workloads of downstream servers: each has reported that its own gates pass, or its issuers have expired
 //	spire       SPIRE's workloads: its bundle, as recorded in the document, has had the new root for long enough
 //	siblings    workloads of sibling CAs: each has reported that they have the root, and its replicas the issuer's CRL
@@ -84,6 +86,7 @@
 //
 //	consumers   no record that covers the phase lists a consumer with an unexpired leaf of the predecessor
 //	secrets     no Secret has an unexpired leaf under the old root
+//	restarts    no pod that asks for restarts may have loaded such a leaf from a Secret
 //	readers     programs that poll files: both times have passed since the last such files or Secrets got a new leaf
 //	stragglers  the leaves that only a dead replica knew of have expired
 //	wait        Rotation.NotBefore has passed, unless every replica is accounted for
@@ -130,5 +133,5 @@
 // the model detects a defect in each of those. TestInvariants4And5AcrossAHierarchy and TestMutantsOfAHierarchy do the
 // same for a parent with one or two downstream CAs, with late messages, partitions, deadlines and successive rotations.
 // They also check that a downstream CA can catch up from every state. The models have no Linkerd proxies, SPIRE,
-// probes, Secrets or expiring issuers, which have separate tests.
+// probes, Secrets, restarts or expiring issuers, which have separate tests.
 package phases

@@ -25,6 +25,7 @@ type failureRule struct {
 	state    *document.DomainState
 	rotation *document.Rotation
 	now      time.Time
+	restarts Restarts
 
 	status     *replicaStatus
 	expiry     *expiryRule
@@ -34,7 +35,7 @@ type failureRule struct {
 func newFailureRule(in *phaseInput) *failureRule {
 	return &failureRule{
 		doc: in.doc, state: in.state, rotation: in.rotation, now: in.now, status: newReplicaStatus(in),
-		expiry: newExpiryRule(in), transition: newTransition(in),
+		expiry: newExpiryRule(in), transition: newTransition(in), restarts: in.evidence.Restarts,
 	}
 }
 
@@ -57,6 +58,11 @@ func (fr *failureRule) failure() string {
 		// The field is a Unix time, a space, and a description.
 		began, what, _ := strings.Cut(n.Evidence.Failure, " ")
 		if seconds, err := strconv.ParseInt(began, 10, 64); err == nil && seconds >= after.Unix() {
+			return what
+		}
+	}
+	if fr.restarts != nil {
+		if failed, what := fr.restarts.Failure(fr.rotation, fr.now); !failed.Before(after) {
 			return what
 		}
 	}

@@ -1,6 +1,7 @@
 package phases
 
 import (
+	"slices"
 	"time"
 
 	"github.com/chancery-project/chancery/ca/document/wait"
@@ -18,7 +19,7 @@ const (
 	GateFiles      = "files"      // the old root has been removed from the plugged-in files
 	GateShare      = "share"      // an admin has moved all identities to the new trust domain
 	GateIssuers    = "issuers"    // downstream servers have completed the phase, or their issuers have expired
-	GateRestarts   = "restarts"   // pods with Linkerd proxies have restarted with the roots of the phase
+	GateRestarts   = "restarts"   // pods that load certificates or roots only once have restarted
 )
 
 // These gates protect workloads that could fail although they have the new roots and certificates.
@@ -55,16 +56,18 @@ const maxWaiting = 20
 //
 // Within this package, a Gate without a name means that the gate does not apply.
 type Gate struct {
-	Name       string
-	Passed     bool
-	Overridden bool
-	Have, Want uint64
-	Waiting    []string  // what is missing and why; a last line counts what is not listed
-	Until      time.Time // when it passes at the latest if nothing changes; zero if unknown
-	omitted    int       // lines that were left out of Waiting
-	rejected   bool      // it waits for consumers that are known to reject the successor
-	outdated   bool      // see SecretsReport.Outdated
-	responding bool      // it waits for a connected downstream server or sibling
+	Name          string
+	Passed        bool
+	Overridden    bool
+	Have, Want    uint64
+	Waiting       []string  // what is missing and why; a last line counts what is not listed
+	Until         time.Time // when it passes at the latest if nothing changes; zero if unknown
+	omitted       int       // lines that were left out of Waiting
+	rejected      bool      // it waits for consumers that are known to reject the successor
+	outdated      bool      // see SecretsReport.Outdated
+	awaitsRoots   bool      // see RestartsReport.AwaitsRoots
+	leavesBlocked bool      // after a theft, it stops waiting for blocked restarts when absent consumers are skipped
+	responding    bool      // it waits for a connected downstream server or sibling
 
 	waits    []wait.Wait // Waiting in structured form; see completeWaits
 	expected time.Time   // when it should pass, if it has no Until
@@ -77,6 +80,11 @@ func (g Gate) Waits() []wait.Wait { return g.waits }
 func (g *Gate) add(w wait.Wait) {
 	g.waits = append(g.waits, w)
 	g.Waiting = append(g.Waiting, w.String())
+}
+
+// hasPassed reports whether one of the gates has a name, and has passed.
+func hasPassed(gates []Gate, name string) bool {
+	return slices.ContainsFunc(gates, func(g Gate) bool { return g.Name == name && g.Passed })
 }
 
 // timedGate returns a gate that passes at a fixed time. That time completes the sentence why.

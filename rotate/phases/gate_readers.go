@@ -152,9 +152,6 @@ func (rg *readersGate) hasUnconfirmedFiles() bool {
 // The document keeps that time, so renewals, new consumers and restarts do not move it. Only files and Secrets that
 // turn out to lag clear it.
 func (rg *readersGate) recordSpread(s *document.DomainState, gates []Gate) bool {
-	passed := func(name string) bool {
-		return slices.ContainsFunc(gates, func(g Gate) bool { return g.Name == name && g.Passed })
-	}
 	distributes := rg.rotation.Phase == document.PhaseDistribute
 	followsFiles := rg.followsFiles()
 	if !followsFiles && (!distributes || rg.floor <= 0) {
@@ -162,10 +159,8 @@ func (rg *readersGate) recordSpread(s *document.DomainState, gates []Gate) bool 
 	}
 	// While the gate chain holds, a CRL may still have to be added.
 	awaitsChain := slices.ContainsFunc(gates, func(g Gate) bool { return g.Name == GateChain && !g.Passed })
-	published := !distributes || (passed(GateReplicas) && len(rg.staleCopies) == 0 && !awaitsChain)
-	// The gate consumers also ends the wait for a record that cannot change, as that of a dead replica.
-	written := !followsFiles || passed(GateConsumers) ||
-		(!rg.reports.hasSilentReplica() && !rg.reports.hasFiles(wait.FilesPending))
+	published := !distributes || (hasPassed(gates, GateReplicas) && len(rg.staleCopies) == 0 && !awaitsChain)
+	written := !followsFiles || filesAreWritten(rg.reports, gates)
 	secrets := collect.Find(gates, func(g Gate) bool { return g.Name == GateSecrets && !g.Passed })
 	switch started := !rg.rotation.Spread.IsZero(); {
 	case !started && published && written && secrets.Name == "":
@@ -176,4 +171,10 @@ func (rg *readersGate) recordSpread(s *document.DomainState, gates []Gate) bool 
 		return false
 	}
 	return true
+}
+
+// filesAreWritten reports whether the files whose use nothing confirms have what the phase requires. The gate consumers
+// also ends the wait for a record that cannot change, as that of a dead replica.
+func filesAreWritten(reports *phaseReports, gates []Gate) bool {
+	return hasPassed(gates, GateConsumers) || (!reports.hasSilentReplica() && !reports.hasFiles(wait.FilesPending))
 }

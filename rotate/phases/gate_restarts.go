@@ -2,111 +2,121 @@ package phases
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/document/wait"
 	"github.com/chancery-project/chancery/ca/statusrecord"
+	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/kube/names"
 )
 
-// restartsGate decides GateRestarts. A Linkerd proxy reads its roots only at start, so its pod must restart to get
-// others.
-type restartsGate struct {
-	state        *document.DomainState
-	rotation     *document.Rotation
-	goal         document.Goal
-	now          time.Time
-	linkerdTrust func() ([]LinkerdTrust, error)
+// Restarts is the evidence about the pods that have asked for restarts; see package rotate/restarts. It comes from the
+// API server, so every replica has it.
+type Restarts interface {
+	// Report compares the pods with the current phase of the state's root rotation.
+	Report(s *document.DomainState, now time.Time) RestartsReport
+	// Failure returns the last restart for a rotation that has failed, and when it did. what is empty if none has.
+	Failure(r *document.Rotation, now time.Time) (_ time.Time, what string)
 }
 
-func newRestartsGate(in *phaseInput) *restartsGate {
-	return &restartsGate{
-		state: in.state, rotation: in.rotation, goal: in.goal, now: in.now, linkerdTrust: in.evidence.LinkerdTrust,
-	}
+// RestartsReport says which of those pods a phase waits for.
+type RestartsReport struct {
+	Total, Lagging int
+	Waits          []wait.Wait     // one for each owner, beginning with those that make no progress
+	Covered        map[string]bool // the NAMESPACE/NAME of each pod that has asked
+	AwaitsRoots    bool            // some pod's restart needs Rotation.Delivered
+	Responding     bool            // some restarts make progress
 }
 
-// evaluate waits for Linkerd proxies, which read their roots only at start: until retire for those without the new
-// root, and then for those that still trust the old one. Proxies that trust no root of this CA belong to another mesh.
-//
-// While SVIDs under the new root carry its cross-certificate, a proxy needs only one of the two roots.
-func (rg *restartsGate) evaluate() Gate {
-	if rg.linkerdTrust == nil || rg.rotation.Kind != document.KindRoot || rg.goal.Shown {
+// RestartsForecast describes the restarts of a root rotation that has yet to make them.
+type RestartsForecast struct {
+	ForRoots  RestartRound    // in distribute, and again in retire
+	ForLeaves RestartRound    // in reissue
+	Obstacles []wait.Wait     // for some of the pods that Chancery may not evict
+	Covered   map[string]bool // as in RestartsReport
+}
+
+// RestartRound is the restarts of one phase.
+type RestartRound struct {
+	Pods  int
+	Lasts time.Duration
+}
+
+// restartsGate returns GateRestarts. It waits for the pods that have asked for restarts, and for all Linkerd proxies.
+func restartsGate(in *phaseInput) Gate {
+	e := in.evidence
+	if in.rotation.Kind != document.KindRoot || in.goal.Shown {
 		return Gate{}
 	}
-	g := Gate{Name: GateRestarts}
-	all, err := rg.linkerdTrust()
-	if err != nil {
-		g.Waiting = []string{"cannot tell which roots Linkerd proxies have: " + err.Error()}
-		return g
+	var report RestartsReport
+	if e.Restarts != nil {
+		report = e.Restarts.Report(in.state, in.now)
 	}
-	ours, removed := rg.knownAuthorities()
-	crosses := rg.crossesToOldRoot()
-	var sources, pods []string
-	for _, h := range all {
-		if !slices.ContainsFunc(h.Roots, func(id string) bool { return ours[id] || removed[id] }) {
-			continue
-		}
-		g.Want++
-		switch problem := rg.rootsProblem(h, removed, crosses); {
-		case problem == "":
-			g.Have++
-		case h.ConfigMap:
-			sources = append(sources, fmt.Sprintf("ConfigMap %s/%s: %supdate it before restarting pods; it %s",
-				h.Namespace, h.Name, statusrecord.NeedsAction, problem))
-		default:
-			pods = append(pods, fmt.Sprintf("pod %s/%s: %srestart it; its Linkerd proxy %s",
-				h.Namespace, h.Name, statusrecord.NeedsAction, problem))
+	if e.LinkerdTrust == nil && report.Total == 0 && len(report.Waits) == 0 {
+		return Gate{}
+	}
+	g := Gate{
+		Name: GateRestarts, Have: uint64(report.Total - report.Lagging), Want: uint64(report.Total),
+		responding: report.Responding, awaitsRoots: report.AwaitsRoots,
+	}
+	if e.LinkerdTrust != nil {
+		addLinkerd(&g, in, report.Covered)
+	}
+	if until := AbsentUntil(in.state, in.now); !until.IsZero() && len(report.Waits) > 0 {
+		g.leavesBlocked = true
+		if len(g.waits) == 0 && !report.Responding {
+			g.Until = clock.Later(until, in.now).Add(AbsentMargin)
 		}
 	}
-	slices.Sort(pods)
-	g.Waiting = append(sources, pods...)
-	g.Passed = g.Have == g.Want
+	for _, w := range report.Waits {
+		g.add(w)
+	}
+	g.Passed = len(g.waits) == 0
 	return g
 }
 
-// rootsProblem describes why the roots of a proxy or of the ConfigMap do not satisfy the phase, or returns "". removed
-// has the IDs of removed roots, and crosses is the result of crossesToOldRoot.
-func (rg *restartsGate) rootsProblem(h LinkerdTrust, removed map[string]bool, crosses bool) string {
-	isRemoved := func(id string) bool { return removed[id] }
-	earlier := func(id string) bool { return removed[id] && id != rg.rotation.FromRoot }
-	mayHaveEarlier := h.Stale && h.Started.Before(rg.state.CrossSigning().RequiredSince(rg.rotation.FromRoot))
-	switch crossed := crosses && !h.ConfigMap; {
-	case crossed && (mayHaveEarlier || slices.ContainsFunc(h.Roots, earlier)):
-		return "still trusts a root from before the previous rotation"
-	case crossed: // the cross-certificate lets the proxy work with either root
-	case !slices.Contains(h.Roots, rg.rotation.ToRoot):
-		return "lacks the new root"
-	case rg.rotation.Phase == document.PhaseRetire && slices.ContainsFunc(h.Roots, isRemoved):
-		return "still trusts the old root"
-	case h.Stale:
-		return "started before the last change of " + names.LinkerdConfigMap
+// addLinkerd adds Linkerd's ConfigMap to the gate, and the proxies that an admin has to restart.
+func addLinkerd(g *Gate, in *phaseInput, covered map[string]bool) {
+	all, err := in.evidence.LinkerdTrust()
+	if err != nil {
+		g.add(wait.Wait{Why: "cannot tell which roots Linkerd proxies have: " + err.Error()})
+		return
 	}
-	return ""
+	count := func(problem, format, name string) {
+		g.Want++
+		if problem == "" {
+			g.Have++
+		} else {
+			g.add(wait.Wait{Why: fmt.Sprintf(format, name, statusrecord.NeedsAction, problem)})
+		}
+	}
+	lag := LinkerdLagOf(in.state, all, in.now)
+	if lag.Namespace != "" {
+		count(lag.SourceProblem, "ConfigMap %s: %supdate it before restarting pods; it %s",
+			lag.Namespace+"/"+names.LinkerdConfigMap)
+	}
+	for _, pod := range slices.Sorted(maps.Keys(lag.Pods)) {
+		if !covered[pod] {
+			count(lag.Pods[pod], "pod %s: %srestart it; its Linkerd proxy %s", pod)
+		}
+	}
 }
 
-// crossesToOldRoot reports whether the SVIDs under the new root verify under the old one. A parent's cross-certificate
-// does not count, because the parent can stop it without knowing of the proxies here.
-func (rg *restartsGate) crossesToOldRoot() bool {
-	c := rg.state.CrossSigning().Next(rg.now)
-	return c != nil && !c.Stopped && c.Signer == rg.rotation.FromRoot && slices.Contains(rg.state.CrossSigned, *c)
-}
-
-// knownAuthorities returns the IDs of the current authorities, and of the roots that rotations have removed.
-func (rg *restartsGate) knownAuthorities() (ours, removed map[string]bool) {
-	ours = map[string]bool{}
-	removed = map[string]bool{rg.rotation.FromRoot: true}
-	for _, p := range rg.state.Past {
-		removed[p.FromRoot] = true
-		removed[p.ToRoot] = true
+// recordDelivery sets Rotation.Delivered once a container that starts would load the phase's roots, and reports whether
+// it changed s. After a theft, an absent agent or a blocked copy delays that only briefly.
+func recordDelivery(in *phaseInput, s *document.DomainState, gates []Gate) bool {
+	r := in.rotation
+	awaited := slices.ContainsFunc(gates, func(g Gate) bool { return g.awaitsRoots })
+	if !awaited || !r.Delivered.IsZero() || in.doc.Format < document.FormatRestarts || !hasPassed(gates, GateReplicas) {
+		return false
 	}
-	for _, c := range rg.state.CrossSigned { // these records outlast those of the rotations
-		removed[c.Signer] = true
+	hurries := r.Reason == document.ReasonCompromised && in.now.Sub(r.Since) >= settleTime
+	if !hurries && (!filesAreWritten(newPhaseReports(in), gates) || len(in.evidence.Unpublished) > 0) {
+		return false
 	}
-	for i := range rg.state.Authorities {
-		a := &rg.state.Authorities[i]
-		ours[a.ID] = true
-		delete(removed, a.ID)
-	}
-	return ours, removed
+	s.Rotation.Delivered = in.now.UTC()
+	return true
 }

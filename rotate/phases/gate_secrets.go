@@ -36,6 +36,12 @@ func countSecrets(in *phaseInput) int {
 	return in.evidence.Secrets.Count()
 }
 
+// AwaitsSecrets reports whether the gate secrets holds the state's rotation. secrets may be nil. A caller that reads the
+// Secrets afterwards sees each one that has passed the gate as up to date.
+func AwaitsSecrets(secrets Secrets, s *document.DomainState, now time.Time) bool {
+	return secrets != nil && !isOverridden(s.Rotation, GateSecrets) && len(secrets.Report(s, now).Waits) > 0
+}
+
 // secretsGate returns GateSecrets. An issuer rotation changes no root, so it leaves Secrets alone.
 func secretsGate(in *phaseInput) Gate {
 	if in.evidence.Secrets == nil || in.rotation.Kind != document.KindRoot {

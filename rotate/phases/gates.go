@@ -25,7 +25,7 @@ func gatesOf(in *phaseInput) []Gate {
 	var all []Gate
 	successor := newSuccessorGate(in).evaluate
 	replicas := newReplicasGate(in).evaluate
-	restarts := newRestartsGate(in).evaluate
+	restarts := func() Gate { return restartsGate(in) } // after the gate secrets; see AwaitsSecrets
 	consumers := newConsumersGate(in).evaluate
 	readers := newReadersGate(in).evaluate
 	stragglers := newStragglersGate(in).evaluate

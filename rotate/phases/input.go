@@ -34,6 +34,8 @@ type Evidence struct {
 	Siblings func(*document.DomainState, time.Time) (_ Gate, responding bool)
 	// Secrets is nil unless the CA signs certificates in Secrets.
 	Secrets Secrets
+	// Restarts is nil unless the pods of a cluster are followed.
+	Restarts Restarts
 	// Webhooks is set if a Kubernetes API server calls the servers, and so verifies their chain.
 	Webhooks bool
 	// ReissueTime is how long agents are given to replace all their SVIDs in an urgent rotation.
@@ -65,7 +67,7 @@ type LinkerdTrust struct {
 	// Stale marks a proxy that reads the ConfigMap and started before its last change. Roots is then the current
 	// contents, and the proxy's own are unknown.
 	Stale bool
-	// Started is when a proxy that reads the ConfigMap did so.
+	// Started is when a proxy that reads the ConfigMap did so. For the ConfigMap, it is when it got its roots.
 	Started time.Time
 }
 

@@ -26,7 +26,7 @@ func Risk(p document.Phase, gate string) string {
 	early := "other clusters may reject this cluster's certificates under the new root"
 	chain := "the named workloads cannot renew, all SVIDs expire with the new root, or programs that check crl.pem " +
 		"reject their peers"
-	restart := "Linkerd proxies without the new root cannot renew, and reject peers under it"
+	restart := "pods without the new root reject peers under it, and their Linkerd proxies cannot renew"
 	return map[document.Phase]map[string]string{
 		document.PhaseDistribute: {
 			GateReplicas: "lagging servers distribute bundles without the new root, and their consumers reject the new " +
@@ -63,14 +63,14 @@ func Risk(p document.Phase, gate string) string {
 			GateSiblings:   "this CA's workloads reject the certificates that siblings have under the old root",
 			GateSPIRE:      "peers reject the certificates that SPIRE signs under the old root",
 			GateTokens:     "unexpired JWT-SVIDs of the old trust domain are rejected",
-			GateRestarts:   restart,
+			GateRestarts:   "pods that have not restarted present certificates that all peers reject, or lack the new root",
 			GateVerifiers:  unfit,
 		},
 		document.PhaseRetire: {
 			GateReplicas: retire, GateConsumers: retire, GateStragglers: retire,
 			GateSecrets:  "the readers of lagging Secrets keep trusting the old root until those are renewed",
 			GateIssuers:  "lagging downstream servers keep trusting the old root until they catch up",
-			GateRestarts: "Linkerd proxies keep trusting the old root until their pods restart",
+			GateRestarts: "the named pods keep trusting the old root until they restart",
 		},
 	}[p][gate]
 }

@@ -65,6 +65,7 @@ func Next(d *document.Document, td trust.Domain, e Evidence, now time.Time) (*do
 		events = append(events, step.nextPhase(s))
 		return next, events
 	}
+	changed = recordDelivery(in, s, gates) || changed
 	return pick(newReadersGate(in).recordSpread(s, gates) || changed, next, d), events
 }
 
@@ -88,7 +89,8 @@ func skipAbsent(in *phaseInput, s *document.DomainState, gates []Gate) []Action 
 	if until.IsZero() || in.now.Before(clock.Later(until, r.Since.Add(settleTime))) || leavesAbsent(r) {
 		return nil
 	}
-	if !slices.ContainsFunc(gates, func(g Gate) bool { return !g.Passed && slices.Contains(gatesOfAbsent, g.Name) }) {
+	awaitsAbsent := func(g Gate) bool { return !g.Passed && (g.leavesBlocked || slices.Contains(gatesOfAbsent, g.Name)) }
+	if !slices.ContainsFunc(gates, awaitsAbsent) {
 		return nil
 	}
 	because := "the stolen key has been trusted for " + text.Duration(AbsentWait)

@@ -39,11 +39,11 @@ func TestRestartsGate(t *testing.T) {
 		}
 		in := &phaseInput{rotation: r, state: s}
 		in.evidence.LinkerdTrust = func() ([]LinkerdTrust, error) { return []LinkerdTrust{c.holder}, c.err }
-		if g := newRestartsGate(in).evaluate(); g.Passed != (c.want == "") || !strings.Contains(strings.Join(g.Waiting, "\n"), c.want) {
+		if g := restartsGate(in); g.Passed != (c.want == "") || !strings.Contains(strings.Join(g.Waiting, "\n"), c.want) {
 			t.Errorf("%s, %+v: got %+v, want %q", c.phase, c.holder, g, c.want)
 		}
 		r.Kind = document.KindIssuer
-		if newRestartsGate(in).evaluate().Name != "" {
+		if restartsGate(in).Name != "" {
 			t.Error("an issuer rotation waits for restarts")
 		}
 	}

@@ -75,6 +75,7 @@ type Config struct {
 	FileCRLs     FileCRLs
 	Linkerd      Linkerd
 	Secrets      Secrets
+	Restarts     Restarts
 	Server       Server
 	Names        NamesInUse
 	DerivesNames func() bool // SVIDs get derived common names
@@ -123,6 +124,7 @@ type Consumers interface {
 
 // Linkerd is the cluster that has Linkerd proxies.
 type Linkerd interface {
+	LinkerdCluster() string                         // its name
 	LinkerdHolders() ([]phases.LinkerdTrust, error) // see phases.Evidence.LinkerdTrust
 }
 
@@ -131,6 +133,13 @@ type Secrets interface {
 	phases.Secrets
 	// Foresee returns how long it takes to renew all Secrets once, and the waits for those that would delay a rotation.
 	Foresee(urgent, theft bool, now time.Time) (time.Duration, []wait.Wait)
+}
+
+// Restarts knows the pods that have asked for restarts.
+type Restarts interface {
+	phases.Restarts
+	// Foresee returns the restarts of a whole root rotation. linkerd says whether that needs Linkerd's proxies to restart.
+	Foresee(s *document.DomainState, linkerd bool, now time.Time) phases.RestartsForecast
 }
 
 // Server knows what names a trust domain outside the authority document: the config, policies and agents.

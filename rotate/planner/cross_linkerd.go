@@ -2,6 +2,7 @@ package planner
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -105,20 +106,40 @@ func (lp *LinkerdPods) strandedPods(doc *document.Document, now time.Time) strin
 	return ""
 }
 
-// restartWaits returns the wait of a root rotation for Linkerd proxies.
-func (lp *LinkerdPods) restartWaits(doc *document.Document, q Request, now time.Time) (f foreseen) {
+// crossing reports whether a cross-certificate could spare the proxies the restarts of a rotation, and whether it will.
+func (lp *LinkerdPods) crossing(doc *document.Document, q Request, now time.Time) (canCross, crosses bool) {
 	s := doc.Of(lp.config.Domain)
-	canCross := lp.cross.checkCrossSign(doc, q) == nil
-	crosses := lp.cross.willServeCross(doc, q)
+	if lp.config.Linkerd == nil || lp.config.Follows {
+		return false, false
+	}
 	if r := s.Rotation; r != nil && r.Phase != document.PhasePrepare && r.Reason == q.Reason {
 		c := s.CrossSigning().Next(now)
 		canCross = c != nil && c.Signer == r.FromRoot
-		crosses = canCross && !c.Stopped
+		return canCross, canCross && !c.Stopped
 	}
+	canCross = lp.cross.checkCrossSign(doc, q) == nil
+	return canCross, canCross && lp.cross.willServeCross(doc, q)
+}
+
+// allAsk reports whether the pod of every proxy has asked for restarts, and there is one.
+func (lp *LinkerdPods) allAsk(s *document.DomainState, asking map[string]bool, now time.Time) bool {
+	holders, err := lp.config.Linkerd.LinkerdHolders()
+	pods := slices.Collect(maps.Keys(phases.LinkerdLagOf(s, holders, now).Pods))
+	return err == nil && len(pods) > 0 && !slices.ContainsFunc(pods, func(pod string) bool { return !asking[pod] })
+}
+
+// restartWaits returns the wait of a root rotation for the Linkerd proxies that an admin has to restart. asking has the
+// pods that have asked for restarts.
+func (lp *LinkerdPods) restartWaits(
+	doc *document.Document, q Request, asking map[string]bool, now time.Time,
+) (f foreseen) {
+	s := doc.Of(lp.config.Domain)
+	canCross, crosses := lp.crossing(doc, q, now)
 	const twice = "every pod with a Linkerd proxy must restart twice, in distribute and in retire; gate restarts " +
 		"names the pods and waits for them"
 	switch {
-	case !canCross || lp.config.Follows:
+	case lp.allAsk(s, asking, now):
+	case !canCross:
 		f.add(document.PhaseRetire, phases.GateRestarts, twice)
 	case !crosses:
 		f.add(document.PhaseRetire, phases.GateRestarts,

@@ -57,6 +57,9 @@ func (ga *Gatherer) evidence() phases.Evidence {
 	if c.Secrets != nil {
 		e.Secrets = c.Secrets
 	}
+	if c.Restarts != nil {
+		e.Restarts = c.Restarts
+	}
 	if c.Siblings != nil {
 		e.Siblings = c.Siblings.Gate
 	}

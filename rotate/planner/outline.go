@@ -17,6 +17,7 @@ type outliner struct {
 	checker   *Checker
 	readers   *Readers
 	lifetimes *lifetimes
+	restarts  *restartPlans
 }
 
 // outline returns a plan without notes. Notes inspect every agent, which is too expensive for a status that is polled
@@ -65,6 +66,7 @@ func (ol *outliner) outline(doc *document.Document, q Request, now time.Time) (P
 	}
 	ol.planFileReaders(p.Phases, doc, q, now)
 	ol.readers.planSecrets(p.Phases, q, now)
+	addRestarts(p.Phases, ol.restarts.foresee(doc, q, now))
 	if q.Migrate != nil {
 		ol.planTokens(p.Phases, doc)
 	}

@@ -24,6 +24,7 @@ type Planner struct {
 	absent     *absentWaits
 	chains     *chainCheck
 	algorithms *algorithmCheck
+	restarts   *restartPlans
 	outliner   *outliner
 }
 
@@ -59,10 +60,14 @@ func New(c *Config) *Planner {
 		chains: pl.chains, crlGaps: pl.CRLGaps, dependents: pl.Dependents, migrations: pl.Migrations,
 		policy: pl.Policy,
 	}
-	pl.outliner = &outliner{config: c, checker: pl.Checker, readers: pl.Readers, lifetimes: pl.lifetimes}
+	pl.restarts = &restartPlans{config: c, linkerd: pl.Linkerd}
+	pl.outliner = &outliner{
+		config: c, checker: pl.Checker, readers: pl.Readers, lifetimes: pl.lifetimes, restarts: pl.restarts,
+	}
 	pl.Prospects = &Prospects{
 		config: c, outliner: pl.outliner, readers: pl.Readers, absent: pl.absent, lifetimes: pl.lifetimes,
 		linkerd: pl.Linkerd, algorithms: pl.algorithms, cross: pl.Cross, crossAdvice: pl.CrossAdvice,
+		restarts: pl.restarts,
 	}
 	pl.Notes = &Notes{
 		config: c, migrations: pl.Migrations, crossAdvice: pl.CrossAdvice, algorithms: pl.algorithms,

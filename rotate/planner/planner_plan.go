@@ -41,6 +41,7 @@ func (pl *Planner) Plan(q Request) (Plan, error) {
 	extendPhase(p.Phases, document.PhaseDistribute, now, limited(unknownUntil, pl.absent.silenceLimit(doc, q, now)))
 	p.Notes = append(p.Notes, pl.algorithms.keyTypeNotes(doc, q)...)
 	p.Notes = append(p.Notes, pl.Readers.secretNotes(doc, q, now)...)
+	p.Notes = append(p.Notes, restartNotes(pl.restarts.foresee(doc, q, now))...)
 	pl.algorithms.addToPlan(&p, doc, q, now)
 	for _, w := range pl.Prospects.Prospect(q).Later { // for callers that read only the notes
 		// A Secret that delays several phases needs only one note.

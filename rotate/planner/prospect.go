@@ -29,6 +29,7 @@ type Prospects struct {
 	absent      *absentWaits
 	lifetimes   *lifetimes
 	linkerd     *LinkerdPods
+	restarts    *restartPlans
 	algorithms  *algorithmCheck
 	cross       *CrossSigning
 	crossAdvice *CrossAdvice
@@ -149,7 +150,7 @@ func (pr *Prospects) replicaWaits(doc *document.Document, q Request, now time.Ti
 	return f
 }
 
-// outsideWaits returns the waits of a root rotation for other CAs and for its admin. One that recurs is given for the
+// outsideWaits returns the waits of a root rotation for other CAs, restarts and its admin. One that recurs is given for the
 // last phase that it holds.
 func (pr *Prospects) outsideWaits(doc *document.Document, q Request, now time.Time) foreseen {
 	s := doc.Of(pr.config.Domain)
@@ -158,8 +159,10 @@ func (pr *Prospects) outsideWaits(doc *document.Document, q Request, now time.Ti
 		f.add(document.PhaseDistribute, phases.GateSPIRE, "gate spire waits until `chancery spire share` has given SPIRE "+
 			"the new root; SPIRE's workloads keep trusting the old root until it expires, even if it is compromised")
 	}
+	restarts := pr.restarts.foresee(doc, q, now)
+	f = append(f, restartWaits(restarts)...)
 	if pr.config.Linkerd != nil {
-		f = append(f, pr.linkerd.restartWaits(doc, q, now)...)
+		f = append(f, pr.linkerd.restartWaits(doc, q, restarts.Covered, now)...)
 	}
 	if q.Reason == document.ReasonFiles {
 		f.add(document.PhaseReissue, phases.GateFiles, "the old root stays until you remove it from the plugged-in files")

@@ -81,7 +81,7 @@ func (t *Target) Due(c *certmanager.Certificate) (_ Reason, urgent bool) {
 		return "", false
 	case t.revoked != nil && t.revoked.Identity(c.Secret.ID.String()): // no renewal can succeed before a restore
 		return "", false
-	case t.isRevoked(c.Secret):
+	case t.IsRevoked(c.Secret):
 		return Revoked, true
 	case c.Secret.NotBefore.After(t.now.Add(maxSkew)): // cert-manager would leave it unusable until then
 		return Postdated, true
@@ -158,7 +158,8 @@ func (t *Target) isStolen(root *x509.Certificate) bool {
 	return is
 }
 
-func (t *Target) isRevoked(s *certmanager.Secret) bool {
+// IsRevoked reports whether a Secret's certificate is revoked.
+func (t *Target) IsRevoked(s *certmanager.Secret) bool {
 	if t.revoked == nil || !t.revoking {
 		return false
 	}
@@ -189,18 +190,19 @@ func (t *Target) lags(c *certmanager.Certificate) string {
 		return "has a Secret with unknown contents"
 	}
 	for _, s := range []*certmanager.Secret{c.Secret, c.Next} {
-		if why := t.lacks(s); why != "" {
+		if why := t.Lacks(s, false); why != "" {
 			return why
 		}
 	}
 	return ""
 }
 
-// lacks is lags for one certificate with its roots, which may be nil. An expired one has lost its peers already.
-func (t *Target) lacks(s *certmanager.Secret) string {
+// Lacks returns what one content of a Secret, which may be nil, lacks for the current phase, or "". An expired
+// certificate has lost its peers already. With onlyRoots, the certificate does not count.
+func (t *Target) Lacks(s *certmanager.Secret, onlyRoots bool) string {
 	r := t.state.Rotation
 	switch {
-	case s == nil || t.now.After(s.NotAfter):
+	case s == nil || (t.now.After(s.NotAfter) && !onlyRoots):
 	case r.Phase == document.PhaseRetire:
 		if t.has(s.Roots, r.FromRoot) {
 			return "still trusts the old root"
@@ -208,7 +210,7 @@ func (t *Target) lacks(s *certmanager.Secret) string {
 	case !slices.Contains(t.roots, t.rootOf(s)): // an earlier rotation has cut it off
 	case !t.has(s.Roots, r.ToRoot):
 		return "lacks the new root"
-	case r.Phase == document.PhaseReissue && t.rootOf(s) != r.ToRoot:
+	case r.Phase == document.PhaseReissue && t.rootOf(s) != r.ToRoot && !onlyRoots:
 		return "has a certificate under the old root"
 	}
 	return ""

@@ -38,7 +38,8 @@
 //   - `replicas` in distribute: lagging servers distribute bundles without the new root, and their consumers reject the
 //     new certificates.
 //   - `consumers` in distribute: lagging consumers reject certificates of the new root or issuer.
-//   - `restarts` in distribute: Linkerd proxies without the new root cannot renew, and reject peers under it.
+//   - `restarts` in distribute: pods without the new root reject peers under it, and their Linkerd proxies cannot
+//     renew.
 //   - `readers` in distribute: lagging readers reject certificates of the new root or issuer.
 //   - `stragglers` in distribute: consumers known only to a dead server may reject certificates of the new root or
 //     issuer.
@@ -53,13 +54,15 @@
 //   - `verifiers` in issue: consumers that cannot verify the new chain reject every peer that presents it.
 //   - `consumers` in issue: clients that ask for the old trust domain by name, such as ztunnel, cannot renew and lose
 //     all traffic.
-//   - `restarts` in issue: Linkerd proxies without the new root cannot renew, and reject peers under it.
+//   - `restarts` in issue: pods without the new root reject peers under it, and their Linkerd proxies cannot
+//     renew.
 //   - `issuers` in issue: downstream servers keep issuing under the old root until their own gates pass.
 //   - `parent` in issue: other clusters may reject this cluster's certificates under the new root.
 //   - `replicas` in activate: lagging servers keep signing with the old issuer; those certificates are rejected once it
 //     is retired.
 //   - `consumers` in reissue: lagging consumers present certificates that all peers reject.
-//   - `restarts` in reissue: Linkerd proxies without the new root cannot renew, and reject peers under it.
+//   - `restarts` in reissue: pods that have not restarted present certificates that all peers reject, or lack the new
+//     root.
 //   - `readers` in reissue: programs that have not read their new files present certificates that all peers reject.
 //   - `stragglers` in reissue: consumers known only to a dead server may present certificates that all peers reject.
 //   - `secrets` in reissue: lagging Secrets have certificates that all peers reject.
@@ -77,7 +80,7 @@
 //     are no longer reported.
 //   - `secrets` in retire: the readers of lagging Secrets keep trusting the old root until those are renewed.
 //   - `issuers` in retire: lagging downstream servers keep trusting the old root until they catch up.
-//   - `restarts` in retire: Linkerd proxies keep trusting the old root until their pods restart.
+//   - `restarts` in retire: the named pods keep trusting the old root until they restart.
 //
 // # JSON
 //

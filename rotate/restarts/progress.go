@@ -1,0 +1,164 @@
+package restarts
+
+import (
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/chancery-project/chancery/internal/backoff"
+	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/internal/text"
+)
+
+// stallTime is how long a restart may take after a theft, before the rotation and other owners stop waiting for it.
+const stallTime = time.Minute
+
+// retries spaces the attempts for one owner.
+var retries = backoff.Backoff{Initial: 2 * time.Second, Max: 30 * time.Second}
+
+// restart is the replacement of one pod. It lasts until the pod's owner is whole again.
+type restart struct {
+	pod, uid string
+	rotation string    // the ID of the one that needs it, or ""
+	began    time.Time // zero if there is no restart
+	deadline time.Time // after which it has failed
+	size     int       // of the owner before
+	evicted  bool      // by this replica; otherwise the pod was only seen to leave
+	lacks    string    // what keeps the owner from being whole
+}
+
+func (r restart) hasFailed(now time.Time) bool { return !r.began.IsZero() && now.After(r.deadline) }
+
+// ownerProgress is what a replica remembers of an owner.
+type ownerProgress struct {
+	restart restart
+	leaving []restart // one for each pod that could be evicted next
+
+	refusal string    // why the last attempt failed, or ""
+	refused time.Time // when the refusals began
+	tries   int
+	retry   time.Time // when the API server is asked again
+	waiting time.Time // since when a pod has been due without a restart
+}
+
+// progress remembers the restarts. It is in memory only, and safe for concurrent use.
+type progress struct {
+	timeout time.Duration
+
+	mu     sync.Mutex
+	owners map[ownerKey]ownerProgress
+}
+
+func (p *progress) of(key ownerKey) ownerProgress {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.owners[key]
+}
+
+func (p *progress) all() map[ownerKey]ownerProgress {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return maps.Clone(p.owners)
+}
+
+func (p *progress) update(key ownerKey, change func(*ownerProgress)) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	x := p.owners[key]
+	change(&x)
+	p.owners[key] = x
+}
+
+// restartOf returns the restart that would replace a pod, before it has begun.
+func restartOf(s *survey, o *owner, a *asking) restart {
+	r := restart{pod: a.Name, uid: a.UID, size: o.size()}
+	if s.running() != nil && a.rotation.why != "" {
+		r.rotation = s.rotation.ID
+	}
+	return r
+}
+
+// begin records that a restart has begun.
+func (p *progress) begin(r restart, now time.Time) ownerProgress {
+	r.began = now
+	r.deadline = now.Add(p.timeout)
+	r.lacks = "it is still stopping"
+	return ownerProgress{restart: r}
+}
+
+// observe updates the record from a current survey. A pod that needed a restart and has left begins one, whoever has
+// removed it. So each replica knows the restarts of the leader.
+func (p *progress) observe(s *survey) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for key, o := range s.owners {
+		if _, known := p.owners[key]; !known && len(o.asking) > 0 {
+			p.owners[key] = ownerProgress{}
+		}
+	}
+	for key, x := range p.owners {
+		o := s.owner(key)
+		x = p.follow(x, o, s.now)
+		x.leaving = nil
+		due := false
+		for _, a := range o.asking {
+			due = due || s.due(a).why != ""
+			if a.obstacle == "" && (!a.rotation.from.IsZero() || !a.upkeep.from.IsZero()) {
+				x.leaving = append(x.leaving, restartOf(s, o, a))
+			}
+		}
+		switch {
+		case !due:
+			x.waiting = time.Time{}
+			x.refusal = ""
+		case x.waiting.IsZero():
+			x.waiting = s.now
+		}
+		p.owners[key] = x
+		optedOut := len(o.asking) == 0 && o.size() > 0
+		if optedOut || (!due && x.restart.began.IsZero() && len(x.leaving) == 0) {
+			delete(p.owners, key)
+		}
+	}
+}
+
+// follow updates an owner's restart from its pods.
+func (p *progress) follow(x ownerProgress, o *owner, now time.Time) ownerProgress {
+	live := map[string]bool{}
+	for _, pod := range o.pods {
+		live[pod.UID] = pod.Deletion.IsZero()
+	}
+	if i := slices.IndexFunc(x.leaving, func(r restart) bool { return !live[r.uid] && r.uid != x.restart.uid }); i >= 0 {
+		size := x.restart.size // an earlier restart may not have restored it
+		x = p.begin(x.leaving[i], now)
+		x.restart.size = max(x.restart.size, size)
+	}
+	r := &x.restart
+	switch pod := o.unready(nil, settleTime, now); {
+	case r.began.IsZero() || live[r.uid]: // the watch may not show the eviction yet
+	case pod == nil:
+		r.lacks = "it has no replacement yet"
+	case pod.UID == r.uid:
+		r.lacks = "it is still stopping"
+		r.deadline = clock.Later(r.deadline, pod.Deletion.Add(p.timeout))
+	default:
+		r.lacks = "pod " + pod.Name + " is not ready"
+		if !pod.ReadySince.IsZero() && pod.Deletion.IsZero() {
+			r.lacks = "pod " + pod.Name + " has not been ready for " + text.Duration(settleTime) + " yet"
+		}
+	}
+	return x
+}
+
+// refuse records why an attempt has failed, or with "" that it has not, and schedules the next.
+func (p *progress) refuse(key ownerKey, why string, now time.Time) {
+	p.update(key, func(x *ownerProgress) {
+		if x.refusal == "" {
+			x.refused = now
+		}
+		x.refusal = why
+		x.retry = now.Add(retries.Delay(x.tries))
+		x.tries++
+	})
+}

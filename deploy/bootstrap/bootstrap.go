@@ -137,7 +137,7 @@ func verify(ctx context.Context, c Config, sealer *keys.Sealer, out io.Writer) e
 	if err := CheckConfigs(ctx, c.Plan, doc, c.Extensions); err != nil {
 		return err
 	}
-	if err := checkFormatForSecrets(c.Plan, doc); err != nil {
+	if err := checkFormatForValues(c.Plan, doc); err != nil {
 		return err
 	}
 	if err := checkSources(ctx, c, doc); err != nil {

@@ -46,7 +46,7 @@
 // It also refuses a CA whose roots have all expired, unless a parent, plugged-in files or rotation.replace may bring a
 // new one. A restore of such a CA only warns. Its uninstall is never refused, because no feature works.
 //
-// It refuses certManager.enabled on a CA with an earlier format, unless the values also raise that.
+// It refuses certManager.enabled and restarts.enabled on a CA with an earlier format, unless the values also raise that.
 //
 // For a rollback, Helm runs the Job of the target revision. That Job also fails if its release cannot read the state's
 // format.

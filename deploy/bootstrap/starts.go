@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"strings"
 
 	"github.com/chancery-project/chancery/agent"
 	"github.com/chancery-project/chancery/ca/document"
@@ -66,19 +67,27 @@ func checkFormat(ctx context.Context, c kubestore.Config, out io.Writer) error {
 	return nil
 }
 
-// checkFormatForSecrets fails if a plan has the issuer for cert-manager, and leaves the state at a format with which
-// that signs nothing. The admin must raise the format by name, because that ends the rollback. The plan may be nil.
-func checkFormatForSecrets(plan *dependents.Plan, doc *document.Document) error {
-	if plan == nil || !plan.Target.HasIssuer() {
+// checkFormatForValues fails if a plan has the issuer for cert-manager or restarts, and leaves the state at a format
+// with which they do nothing. The admin must raise the format by name, because that ends the rollback. The plan may be
+// nil.
+func checkFormatForValues(plan *dependents.Plan, doc *document.Document) error {
+	if plan == nil {
 		return nil
+	}
+	var values []string
+	if plan.Target.HasIssuer() {
+		values = append(values, "certManager.enabled")
+	}
+	if plan.Target.Server["restarts"] != nil {
+		values = append(values, "restarts.enabled")
 	}
 	state, _ := plan.Target.Server["state"].(map[string]any)
 	asked, _ := state["format"].(float64)
-	if max(doc.Format, int(asked)) >= document.FormatSecrets {
+	if len(values) == 0 || max(doc.Format, int(asked)) >= document.FormatSecrets {
 		return nil
 	}
-	return fmt.Errorf("certManager.enabled needs the state's format %d, and this CA has format %d. Add "+
-		"`--set stateFormat=%[1]d`, which ends the rollback to 0.9.0: from then on, only a backup leads back "+
-		"(docs/install/upgrades.md#the-states-format). To keep the rollback, leave certManager.enabled off for now",
-		document.FormatSecrets, doc.Format)
+	return fmt.Errorf("%s needs the state's format %d, and this CA has format %d. Add "+
+		"`--set stateFormat=%[2]d`, which ends the rollback to 0.9.0: from then on, only a backup leads back "+
+		"(docs/install/upgrades.md#the-states-format). To keep the rollback, leave %[4]s off for now",
+		values[0], document.FormatSecrets, doc.Format, strings.Join(values, " and "))
 }

@@ -46,6 +46,9 @@ func TestTheIssuerNeedsTheFormatByName(t *testing.T) {
 	r.fails(prepare(issuer), "`--set stateFormat=15`, which ends the rollback")
 	r.fails(prepare(issuer+",stateFormat=14"), "stateFormat=15")
 	r.check(prepare(issuer + ",stateFormat=15"))
+	r.fails(prepare(",restarts.enabled=true"), "restarts.enabled needs the state's format 15")
+	r.check(prepare(",restarts.enabled=true,stateFormat=15"))
+	r.check(prepare(",server.config.restarts.timeout=1m"))
 	if format := r.document().Format; format != 14 {
 		t.Errorf("the Job has raised the format to %d", format)
 	}

@@ -71,6 +71,7 @@ func (v *Values) serverConfig() fields {
 			"enabled": true, "cluster": cmp.Or(v.CertManager.Cluster, local), "grants": v.CertManager.Grants,
 			"maxDuration": v.CertManager.MaxDuration, "quota": v.CertManager.Quota,
 		}, nil),
+		"restarts": fields{"cluster": local, "namespaces": v.Restarts.Namespaces},
 		"linkerd": group(v.Linkerd.Enabled, fields{
 			"listen": only(v.Linkerd.Proxies, anyPort), "cluster": only(v.Linkerd.Proxies, ownIfSeveral),
 		}, v.Linkerd.Config),
@@ -80,6 +81,9 @@ func (v *Values) serverConfig() fields {
 			"injection": only[any](v.injects(), injection),
 		}, v.Mesh.Config),
 	}, v.Server.Config)
+	if !v.Restarts.Enabled {
+		delete(config, "restarts")
+	}
 	// The chart supplies a service account token for a parent Chancery CA, unless the user has configured a join token.
 	// The parent may be the current source of issuers or the previous one.
 	previous, _ := config["previous"].(fields)

@@ -36,6 +36,9 @@ func TestConfigVerdictMatchesTheChart(t *testing.T) {
 			"certManager.grants[0].namespace=a,certManager.grants[0].names={*.example.org}", ""},
 		{"certManager.enabled=true,certManager.maxDuration=2161h", "certManager.maxDuration"},
 		{"certManager.enabled=true,certManager.cluster=west", "certManager.cluster"},
+		{"restarts.enabled=true,restarts.namespaces={a,b},server.config.restarts.maxConcurrent=3", ""},
+		{"restarts.enabled=true,server.config.restarts.cluster=west", "restarts.cluster"},
+		{"restarts.enabled=false,server.config.restarts.cluster=west", ""},
 		{"agent.config.logLevel=debug", "logLevel"},
 		{"jwt.enabled=true,jwt.config.ttl=soon", "jwt.ttl"},
 	} {

@@ -79,6 +79,10 @@ type Values struct {
 		Quota                int
 		Grants               []any
 	}
+	Restarts struct {
+		Enabled    bool
+		Namespaces []any
+	}
 	Linkerd struct {
 		Enabled, InstallCRDs, Proxies bool
 		Config                        fields
@@ -164,6 +168,7 @@ naming: {enabled: true}
 jwt: {config: {}}
 dnsNames: {config: {}}
 certManager: {grants: []}
+restarts: {namespaces: []}
 linkerd: {proxies: true, config: {}}
 mesh: {passthrough: auto, config: {}, injection: {enabled: true, capture: node}}
 policy: {enabled: true, webhook: auto}

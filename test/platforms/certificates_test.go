@@ -123,8 +123,14 @@ func TestTheIssuerNeitherReadsSecretsNorRaisesTheFormat(t *testing.T) {
 
 func TestTheIssuersManifestsMatchTheChart(t *testing.T) {
 	const dir = "../../deploy/kubernetes/cert-manager/"
-	rendered := render(t, "--set=certManager.enabled=true")
-	plain := split(t, readText(t, dir+"issuer.yaml")+"---\n"+readText(t, dir+"rbac.yaml"))
+	expectInChart(t, "certManager.enabled=true", readText(t, dir+"issuer.yaml")+"---\n"+readText(t, dir+"rbac.yaml"))
+}
+
+// expectInChart checks that the chart has the objects of plain manifests, apart from its labels.
+func expectInChart(t *testing.T, values, manifests string) {
+	t.Helper()
+	rendered := render(t, "--set="+values)
+	plain := split(t, manifests)
 	for key := range plain {
 		got := get[map[string]any](t, plain, key)
 		want := get[map[string]any](t, rendered, key)

@@ -82,6 +82,9 @@ var (
 
 	fipsOn, fipsOnly = []string{"GODEBUG=fips140=on"}, []string{"GODEBUG=fips140=only"}
 
+	quickKubelet   = []string{"KUBELET_SYNC=2s"}
+	restartMishaps = []string{"TestRestarts/failed_replacement|theft"}
+
 	programTests = []string{"TestPrograms.*"}
 
 	simulationTests = []string{"TestSimulation.*"} // keep every processor busy
@@ -134,6 +137,7 @@ var (
 	raceTools = with(apiServerTools, "postgresql", "pgbouncer")
 
 	lifecycleTools = []string{"host", "envoy", "java-spiffe", newestRelease}
+	restartTools   = with(nodeTools, "nginx", "jdk", "cert-manager", "cert-manager.yaml")
 )
 
 const (
@@ -213,7 +217,7 @@ var ciStages = []stage{{
 		"TestCluster/traffic|reinstall|sources", "TestThreeNodes", "TestApplications", "TestGitOps", "TestUpgrade",
 		"TestRelease", "TestTwoClusters", "TestPostQuantumInjection", "TestLogins", "TestKeystorePod", "TestRecovery",
 		"TestLifecycle", "TestCost", "TestZtunnel", "TestDisasters", "TestAnUpgradeWaitsForOutdatedProxies",
-		"TestSecrets",
+		"TestSecrets", "TestRestarts",
 	}}},
 }, {
 	Name: "rotation", Suite: "ci", Tools: commonTools, Binary: true,
@@ -401,7 +405,15 @@ var fullStages = []stage{{
 	Name: "secrets-cluster", Suite: "full", Root: true, Binary: true,
 	Tools:  with(nodeTools, "nginx", "postgresql", "cert-manager", "cert-manager.yaml"),
 	covers: "the guide to Secrets on a real node, and its programs through rotations with shortened waits",
-	Steps:  []step{{Packages: cluster, Only: []string{"TestSecrets"}, Long: true, Env: []string{"KUBELET_SYNC=2s"}}},
+	Steps:  []step{{Packages: cluster, Only: []string{"TestSecrets"}, Long: true, Env: quickKubelet}},
+}, {
+	Name: "restarts", Suite: "full", Root: true, Binary: true, Tools: restartTools,
+	covers: "nginx by signal, and Java and etcd by eviction, through a rotation and a rollback on a real node",
+	Steps:  []step{{Packages: cluster, Only: []string{"TestRestarts"}, Except: restartMishaps, Long: true, Env: quickKubelet}},
+}, {
+	Name: "restarts-mishaps", Suite: "full", Root: true, Binary: true, Tools: restartTools,
+	covers: "a replacement that never becomes ready, and a budget that forbids every eviction after a theft",
+	Steps:  []step{{Packages: cluster, Only: restartMishaps, Long: true, Env: quickKubelet}},
 }, {
 	Name: "downstream", Suite: "full", Tools: commonTools, Binary: true,
 	covers: "a parent CA and two clusters through rotations, stolen keys, a revocation and a partition, under traffic",

@@ -134,6 +134,14 @@ certManager:
   # update the status of CertificateRequests, such as cert-manager's in any namespace.
   approvers: []
 
+# Let the servers evict the pods that ask for it with the annotation chancery.dev/reload
+# (docs/install/helm.md#allow-restarts). A CA that an earlier release created also needs stateFormat=15, which ends the
+# rollback. The group's other keys, such as maxConcurrent and timeout, go into server.config.restarts.
+restarts:
+  enabled: false
+  # The only namespaces in which the servers get that right. They must exist. Empty: all.
+  namespaces: []
+
 # The service registry, from which agents configure Envoy proxies (docs/traffic/proxy.md#how-the-proxy-finds-services).
 mesh:
   enabled: false

@@ -3,6 +3,7 @@ mesh: {enabled: true, config: {kuma: {}, ztunnel: {}}}
 linkerd: {enabled: true, redirect: all}
 dnsNames: {enabled: true}
 certManager: {enabled: true}
+restarts: {enabled: true}
 policy: {writeStatus: true}
 istio: {enabled: true}
 jwt: {enabled: true, config: {issuer: "https://oidc.example.org"}}

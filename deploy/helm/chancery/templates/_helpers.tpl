@@ -220,6 +220,13 @@ certManager:
   {{- end }}
   {{- end }}
 {{- end }}
+{{- if (.Values.restarts).enabled }}
+restarts:
+  cluster: {{ .Values.cluster.name | quote }}
+  {{- with .Values.restarts.namespaces }}
+  namespaces: {{ toJson . }}
+  {{- end }}
+{{- end }}
 {{- if (.Values.mesh).enabled }}
 mesh: {{ mergeOverwrite (include "chancery.meshConfig" . | fromYaml) (.Values.mesh.config | default dict) | toJson }}
 {{- end }}
@@ -256,6 +263,8 @@ linkerd: {{ toJson $group }}
 {{- $config := include "chancery.serverDefaults" . | fromYaml }}
 {{- include "chancery.addRemoteClusters" (list . $config) }}
 {{- $config = mergeOverwrite $config (deepCopy $given) }}
+{{- /* Keys that remain in server.config must not keep the restarts on. */}}
+{{- if not (.Values.restarts).enabled }}{{ $_ := unset $config "restarts" }}{{ end }}
 {{- include "chancery.completeSources" (list . $config) }}
 {{- toYaml $config }}
 {{- end }}

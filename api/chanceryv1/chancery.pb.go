@@ -1665,6 +1665,8 @@ type NodePod struct {
 	KeysInMemory string `protobuf:"bytes,8,opt,name=keys_in_memory,json=keysInMemory,proto3" json:"keys_in_memory,omitempty"`
 	// The SVIDs that come first on the pod's Workload API, in order.
 	Registrations []*PodRegistration `protobuf:"bytes,15,rep,name=registrations,proto3" json:"registrations,omitempty"`
+	// Set if the annotation chancery.dev/reload asks for a signal.
+	Signal        *PodSignal `protobuf:"bytes,16,opt,name=signal,proto3" json:"signal,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1762,6 +1764,95 @@ func (x *NodePod) GetRegistrations() []*PodRegistration {
 	return nil
 }
 
+func (x *NodePod) GetSignal() *PodSignal {
+	if x != nil {
+		return x.Signal
+	}
+	return nil
+}
+
+// PodSignal is the signal that a pod's container gets after each update of its volumes.
+type PodSignal struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The signal's name without SIG, such as HUP.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// The container's name.
+	Container string `protobuf:"bytes,2,opt,name=container,proto3" json:"container,omitempty"`
+	// The runtime's ID of the container, as in the pod's status. It is empty unless the container is running.
+	ContainerId string `protobuf:"bytes,3,opt,name=container_id,json=containerId,proto3" json:"container_id,omitempty"`
+	// The names of the volumes with files that the container mounts.
+	Volumes []string `protobuf:"bytes,4,rep,name=volumes,proto3" json:"volumes,omitempty"`
+	// The pod is ready, and is not being deleted.
+	Ready         bool `protobuf:"varint,5,opt,name=ready,proto3" json:"ready,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PodSignal) Reset() {
+	*x = PodSignal{}
+	mi := &file_chancery_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PodSignal) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PodSignal) ProtoMessage() {}
+
+func (x *PodSignal) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PodSignal.ProtoReflect.Descriptor instead.
+func (*PodSignal) Descriptor() ([]byte, []int) {
+	return file_chancery_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *PodSignal) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *PodSignal) GetContainer() string {
+	if x != nil {
+		return x.Container
+	}
+	return ""
+}
+
+func (x *PodSignal) GetContainerId() string {
+	if x != nil {
+		return x.ContainerId
+	}
+	return ""
+}
+
+func (x *PodSignal) GetVolumes() []string {
+	if x != nil {
+		return x.Volumes
+	}
+	return nil
+}
+
+func (x *PodSignal) GetReady() bool {
+	if x != nil {
+		return x.Ready
+	}
+	return false
+}
+
 // PodRegistration is an identity that the server has rendered for one pod.
 type PodRegistration struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1777,7 +1868,7 @@ type PodRegistration struct {
 
 func (x *PodRegistration) Reset() {
 	*x = PodRegistration{}
-	mi := &file_chancery_proto_msgTypes[18]
+	mi := &file_chancery_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1789,7 +1880,7 @@ func (x *PodRegistration) String() string {
 func (*PodRegistration) ProtoMessage() {}
 
 func (x *PodRegistration) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[18]
+	mi := &file_chancery_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1802,7 +1893,7 @@ func (x *PodRegistration) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PodRegistration.ProtoReflect.Descriptor instead.
 func (*PodRegistration) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{18}
+	return file_chancery_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *PodRegistration) GetPath() string {
@@ -1859,7 +1950,7 @@ type PolicyWorkload struct {
 
 func (x *PolicyWorkload) Reset() {
 	*x = PolicyWorkload{}
-	mi := &file_chancery_proto_msgTypes[19]
+	mi := &file_chancery_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1871,7 +1962,7 @@ func (x *PolicyWorkload) String() string {
 func (*PolicyWorkload) ProtoMessage() {}
 
 func (x *PolicyWorkload) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[19]
+	mi := &file_chancery_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1884,7 +1975,7 @@ func (x *PolicyWorkload) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PolicyWorkload.ProtoReflect.Descriptor instead.
 func (*PolicyWorkload) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{19}
+	return file_chancery_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *PolicyWorkload) GetKey() string {
@@ -1981,7 +2072,7 @@ type PolicyReading struct {
 
 func (x *PolicyReading) Reset() {
 	*x = PolicyReading{}
-	mi := &file_chancery_proto_msgTypes[20]
+	mi := &file_chancery_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1993,7 +2084,7 @@ func (x *PolicyReading) String() string {
 func (*PolicyReading) ProtoMessage() {}
 
 func (x *PolicyReading) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[20]
+	mi := &file_chancery_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2006,7 +2097,7 @@ func (x *PolicyReading) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PolicyReading.ProtoReflect.Descriptor instead.
 func (*PolicyReading) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{20}
+	return file_chancery_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *PolicyReading) GetCluster() string {
@@ -2054,7 +2145,7 @@ type PolicyRejection struct {
 
 func (x *PolicyRejection) Reset() {
 	*x = PolicyRejection{}
-	mi := &file_chancery_proto_msgTypes[21]
+	mi := &file_chancery_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2066,7 +2157,7 @@ func (x *PolicyRejection) String() string {
 func (*PolicyRejection) ProtoMessage() {}
 
 func (x *PolicyRejection) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[21]
+	mi := &file_chancery_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2079,7 +2170,7 @@ func (x *PolicyRejection) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PolicyRejection.ProtoReflect.Descriptor instead.
 func (*PolicyRejection) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{21}
+	return file_chancery_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *PolicyRejection) GetGeneration() uint64 {
@@ -2128,7 +2219,7 @@ type PolicySet struct {
 
 func (x *PolicySet) Reset() {
 	*x = PolicySet{}
-	mi := &file_chancery_proto_msgTypes[22]
+	mi := &file_chancery_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2140,7 +2231,7 @@ func (x *PolicySet) String() string {
 func (*PolicySet) ProtoMessage() {}
 
 func (x *PolicySet) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[22]
+	mi := &file_chancery_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2153,7 +2244,7 @@ func (x *PolicySet) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PolicySet.ProtoReflect.Descriptor instead.
 func (*PolicySet) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{22}
+	return file_chancery_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *PolicySet) GetKey() string {
@@ -2200,7 +2291,7 @@ type DocumentMark struct {
 
 func (x *DocumentMark) Reset() {
 	*x = DocumentMark{}
-	mi := &file_chancery_proto_msgTypes[23]
+	mi := &file_chancery_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2212,7 +2303,7 @@ func (x *DocumentMark) String() string {
 func (*DocumentMark) ProtoMessage() {}
 
 func (x *DocumentMark) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[23]
+	mi := &file_chancery_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2225,7 +2316,7 @@ func (x *DocumentMark) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DocumentMark.ProtoReflect.Descriptor instead.
 func (*DocumentMark) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{23}
+	return file_chancery_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *DocumentMark) GetVersion() uint64 {
@@ -2270,7 +2361,7 @@ type ServedSvid struct {
 
 func (x *ServedSvid) Reset() {
 	*x = ServedSvid{}
-	mi := &file_chancery_proto_msgTypes[24]
+	mi := &file_chancery_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2282,7 +2373,7 @@ func (x *ServedSvid) String() string {
 func (*ServedSvid) ProtoMessage() {}
 
 func (x *ServedSvid) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[24]
+	mi := &file_chancery_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2295,7 +2386,7 @@ func (x *ServedSvid) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServedSvid.ProtoReflect.Descriptor instead.
 func (*ServedSvid) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{24}
+	return file_chancery_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ServedSvid) GetSpiffeId() string {
@@ -2422,7 +2513,7 @@ type SyncUpdate struct {
 
 func (x *SyncUpdate) Reset() {
 	*x = SyncUpdate{}
-	mi := &file_chancery_proto_msgTypes[25]
+	mi := &file_chancery_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2434,7 +2525,7 @@ func (x *SyncUpdate) String() string {
 func (*SyncUpdate) ProtoMessage() {}
 
 func (x *SyncUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[25]
+	mi := &file_chancery_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2447,7 +2538,7 @@ func (x *SyncUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SyncUpdate.ProtoReflect.Descriptor instead.
 func (*SyncUpdate) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{25}
+	return file_chancery_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *SyncUpdate) GetVersion() uint64 {
@@ -2643,7 +2734,7 @@ type Closures struct {
 
 func (x *Closures) Reset() {
 	*x = Closures{}
-	mi := &file_chancery_proto_msgTypes[26]
+	mi := &file_chancery_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2655,7 +2746,7 @@ func (x *Closures) String() string {
 func (*Closures) ProtoMessage() {}
 
 func (x *Closures) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[26]
+	mi := &file_chancery_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2668,7 +2759,7 @@ func (x *Closures) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Closures.ProtoReflect.Descriptor instead.
 func (*Closures) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{26}
+	return file_chancery_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Closures) GetPaths() []string {
@@ -2716,7 +2807,7 @@ type ShorterCRLs struct {
 
 func (x *ShorterCRLs) Reset() {
 	*x = ShorterCRLs{}
-	mi := &file_chancery_proto_msgTypes[27]
+	mi := &file_chancery_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2728,7 +2819,7 @@ func (x *ShorterCRLs) String() string {
 func (*ShorterCRLs) ProtoMessage() {}
 
 func (x *ShorterCRLs) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[27]
+	mi := &file_chancery_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2741,7 +2832,7 @@ func (x *ShorterCRLs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShorterCRLs.ProtoReflect.Descriptor instead.
 func (*ShorterCRLs) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{27}
+	return file_chancery_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ShorterCRLs) GetCrls() [][]byte {
@@ -2763,7 +2854,7 @@ type PodNames struct {
 
 func (x *PodNames) Reset() {
 	*x = PodNames{}
-	mi := &file_chancery_proto_msgTypes[28]
+	mi := &file_chancery_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2775,7 +2866,7 @@ func (x *PodNames) String() string {
 func (*PodNames) ProtoMessage() {}
 
 func (x *PodNames) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[28]
+	mi := &file_chancery_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2788,7 +2879,7 @@ func (x *PodNames) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PodNames.ProtoReflect.Descriptor instead.
 func (*PodNames) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{28}
+	return file_chancery_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *PodNames) GetPods() []*PodNames_Pod {
@@ -2825,7 +2916,7 @@ type MeshInterest struct {
 
 func (x *MeshInterest) Reset() {
 	*x = MeshInterest{}
-	mi := &file_chancery_proto_msgTypes[29]
+	mi := &file_chancery_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2837,7 +2928,7 @@ func (x *MeshInterest) String() string {
 func (*MeshInterest) ProtoMessage() {}
 
 func (x *MeshInterest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[29]
+	mi := &file_chancery_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2850,7 +2941,7 @@ func (x *MeshInterest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MeshInterest.ProtoReflect.Descriptor instead.
 func (*MeshInterest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{29}
+	return file_chancery_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *MeshInterest) GetSerial() uint64 {
@@ -2929,7 +3020,7 @@ type MeshChange struct {
 
 func (x *MeshChange) Reset() {
 	*x = MeshChange{}
-	mi := &file_chancery_proto_msgTypes[30]
+	mi := &file_chancery_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2941,7 +3032,7 @@ func (x *MeshChange) String() string {
 func (*MeshChange) ProtoMessage() {}
 
 func (x *MeshChange) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[30]
+	mi := &file_chancery_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2954,7 +3045,7 @@ func (x *MeshChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MeshChange.ProtoReflect.Descriptor instead.
 func (*MeshChange) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{30}
+	return file_chancery_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *MeshChange) GetKey() string {
@@ -3021,7 +3112,7 @@ type GetExternalServicesRequest struct {
 
 func (x *GetExternalServicesRequest) Reset() {
 	*x = GetExternalServicesRequest{}
-	mi := &file_chancery_proto_msgTypes[31]
+	mi := &file_chancery_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3033,7 +3124,7 @@ func (x *GetExternalServicesRequest) String() string {
 func (*GetExternalServicesRequest) ProtoMessage() {}
 
 func (x *GetExternalServicesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[31]
+	mi := &file_chancery_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3046,7 +3137,7 @@ func (x *GetExternalServicesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetExternalServicesRequest.ProtoReflect.Descriptor instead.
 func (*GetExternalServicesRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{31}
+	return file_chancery_proto_rawDescGZIP(), []int{32}
 }
 
 type GetExternalServicesResponse struct {
@@ -3059,7 +3150,7 @@ type GetExternalServicesResponse struct {
 
 func (x *GetExternalServicesResponse) Reset() {
 	*x = GetExternalServicesResponse{}
-	mi := &file_chancery_proto_msgTypes[32]
+	mi := &file_chancery_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3071,7 +3162,7 @@ func (x *GetExternalServicesResponse) String() string {
 func (*GetExternalServicesResponse) ProtoMessage() {}
 
 func (x *GetExternalServicesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[32]
+	mi := &file_chancery_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3084,7 +3175,7 @@ func (x *GetExternalServicesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetExternalServicesResponse.ProtoReflect.Descriptor instead.
 func (*GetExternalServicesResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{32}
+	return file_chancery_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *GetExternalServicesResponse) GetStatus() []byte {
@@ -3106,7 +3197,7 @@ type ExplainRouteRequest struct {
 
 func (x *ExplainRouteRequest) Reset() {
 	*x = ExplainRouteRequest{}
-	mi := &file_chancery_proto_msgTypes[33]
+	mi := &file_chancery_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3118,7 +3209,7 @@ func (x *ExplainRouteRequest) String() string {
 func (*ExplainRouteRequest) ProtoMessage() {}
 
 func (x *ExplainRouteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[33]
+	mi := &file_chancery_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3131,7 +3222,7 @@ func (x *ExplainRouteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainRouteRequest.ProtoReflect.Descriptor instead.
 func (*ExplainRouteRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{33}
+	return file_chancery_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *ExplainRouteRequest) GetFrom() string {
@@ -3160,7 +3251,7 @@ type ExplainRouteResponse struct {
 
 func (x *ExplainRouteResponse) Reset() {
 	*x = ExplainRouteResponse{}
-	mi := &file_chancery_proto_msgTypes[34]
+	mi := &file_chancery_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3172,7 +3263,7 @@ func (x *ExplainRouteResponse) String() string {
 func (*ExplainRouteResponse) ProtoMessage() {}
 
 func (x *ExplainRouteResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[34]
+	mi := &file_chancery_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3185,7 +3276,7 @@ func (x *ExplainRouteResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainRouteResponse.ProtoReflect.Descriptor instead.
 func (*ExplainRouteResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{34}
+	return file_chancery_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *ExplainRouteResponse) GetSteps() []string {
@@ -3229,7 +3320,7 @@ type RouteHop struct {
 
 func (x *RouteHop) Reset() {
 	*x = RouteHop{}
-	mi := &file_chancery_proto_msgTypes[35]
+	mi := &file_chancery_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3241,7 +3332,7 @@ func (x *RouteHop) String() string {
 func (*RouteHop) ProtoMessage() {}
 
 func (x *RouteHop) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[35]
+	mi := &file_chancery_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3254,7 +3345,7 @@ func (x *RouteHop) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouteHop.ProtoReflect.Descriptor instead.
 func (*RouteHop) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{35}
+	return file_chancery_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *RouteHop) GetShare() float64 {
@@ -3328,7 +3419,7 @@ type GetMeshStatusRequest struct {
 
 func (x *GetMeshStatusRequest) Reset() {
 	*x = GetMeshStatusRequest{}
-	mi := &file_chancery_proto_msgTypes[36]
+	mi := &file_chancery_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3340,7 +3431,7 @@ func (x *GetMeshStatusRequest) String() string {
 func (*GetMeshStatusRequest) ProtoMessage() {}
 
 func (x *GetMeshStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[36]
+	mi := &file_chancery_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3353,7 +3444,7 @@ func (x *GetMeshStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMeshStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetMeshStatusRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{36}
+	return file_chancery_proto_rawDescGZIP(), []int{37}
 }
 
 type GetMeshStatusResponse struct {
@@ -3390,7 +3481,7 @@ type GetMeshStatusResponse struct {
 
 func (x *GetMeshStatusResponse) Reset() {
 	*x = GetMeshStatusResponse{}
-	mi := &file_chancery_proto_msgTypes[37]
+	mi := &file_chancery_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3402,7 +3493,7 @@ func (x *GetMeshStatusResponse) String() string {
 func (*GetMeshStatusResponse) ProtoMessage() {}
 
 func (x *GetMeshStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[37]
+	mi := &file_chancery_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3415,7 +3506,7 @@ func (x *GetMeshStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMeshStatusResponse.ProtoReflect.Descriptor instead.
 func (*GetMeshStatusResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{37}
+	return file_chancery_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *GetMeshStatusResponse) GetSynced() bool {
@@ -3529,7 +3620,7 @@ type GlobalCluster struct {
 
 func (x *GlobalCluster) Reset() {
 	*x = GlobalCluster{}
-	mi := &file_chancery_proto_msgTypes[38]
+	mi := &file_chancery_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3541,7 +3632,7 @@ func (x *GlobalCluster) String() string {
 func (*GlobalCluster) ProtoMessage() {}
 
 func (x *GlobalCluster) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[38]
+	mi := &file_chancery_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3554,7 +3645,7 @@ func (x *GlobalCluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GlobalCluster.ProtoReflect.Descriptor instead.
 func (*GlobalCluster) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{38}
+	return file_chancery_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *GlobalCluster) GetName() string {
@@ -3616,7 +3707,7 @@ type GlobalService struct {
 
 func (x *GlobalService) Reset() {
 	*x = GlobalService{}
-	mi := &file_chancery_proto_msgTypes[39]
+	mi := &file_chancery_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3628,7 +3719,7 @@ func (x *GlobalService) String() string {
 func (*GlobalService) ProtoMessage() {}
 
 func (x *GlobalService) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[39]
+	mi := &file_chancery_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3641,7 +3732,7 @@ func (x *GlobalService) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GlobalService.ProtoReflect.Descriptor instead.
 func (*GlobalService) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{39}
+	return file_chancery_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *GlobalService) GetName() string {
@@ -3694,7 +3785,7 @@ type InvalidMeshObject struct {
 
 func (x *InvalidMeshObject) Reset() {
 	*x = InvalidMeshObject{}
-	mi := &file_chancery_proto_msgTypes[40]
+	mi := &file_chancery_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3706,7 +3797,7 @@ func (x *InvalidMeshObject) String() string {
 func (*InvalidMeshObject) ProtoMessage() {}
 
 func (x *InvalidMeshObject) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[40]
+	mi := &file_chancery_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3719,7 +3810,7 @@ func (x *InvalidMeshObject) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InvalidMeshObject.ProtoReflect.Descriptor instead.
 func (*InvalidMeshObject) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{40}
+	return file_chancery_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *InvalidMeshObject) GetKind() string {
@@ -3790,7 +3881,7 @@ type IssueRequest struct {
 
 func (x *IssueRequest) Reset() {
 	*x = IssueRequest{}
-	mi := &file_chancery_proto_msgTypes[41]
+	mi := &file_chancery_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3802,7 +3893,7 @@ func (x *IssueRequest) String() string {
 func (*IssueRequest) ProtoMessage() {}
 
 func (x *IssueRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[41]
+	mi := &file_chancery_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3815,7 +3906,7 @@ func (x *IssueRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IssueRequest.ProtoReflect.Descriptor instead.
 func (*IssueRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{41}
+	return file_chancery_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *IssueRequest) GetRequests() []*CertificateRequest {
@@ -3869,7 +3960,7 @@ type CertificateRequest struct {
 
 func (x *CertificateRequest) Reset() {
 	*x = CertificateRequest{}
-	mi := &file_chancery_proto_msgTypes[42]
+	mi := &file_chancery_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3881,7 +3972,7 @@ func (x *CertificateRequest) String() string {
 func (*CertificateRequest) ProtoMessage() {}
 
 func (x *CertificateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[42]
+	mi := &file_chancery_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3894,7 +3985,7 @@ func (x *CertificateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CertificateRequest.ProtoReflect.Descriptor instead.
 func (*CertificateRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{42}
+	return file_chancery_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *CertificateRequest) GetCsr() []byte {
@@ -3976,7 +4067,7 @@ type IssueResponse struct {
 
 func (x *IssueResponse) Reset() {
 	*x = IssueResponse{}
-	mi := &file_chancery_proto_msgTypes[43]
+	mi := &file_chancery_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3988,7 +4079,7 @@ func (x *IssueResponse) String() string {
 func (*IssueResponse) ProtoMessage() {}
 
 func (x *IssueResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[43]
+	mi := &file_chancery_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4001,7 +4092,7 @@ func (x *IssueResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IssueResponse.ProtoReflect.Descriptor instead.
 func (*IssueResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{43}
+	return file_chancery_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *IssueResponse) GetResults() []*Result {
@@ -4046,7 +4137,7 @@ type Result struct {
 
 func (x *Result) Reset() {
 	*x = Result{}
-	mi := &file_chancery_proto_msgTypes[44]
+	mi := &file_chancery_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4058,7 +4149,7 @@ func (x *Result) String() string {
 func (*Result) ProtoMessage() {}
 
 func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[44]
+	mi := &file_chancery_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4071,7 +4162,7 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Result.ProtoReflect.Descriptor instead.
 func (*Result) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{44}
+	return file_chancery_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *Result) GetOutcome() isResult_Outcome {
@@ -4135,7 +4226,7 @@ type Refusal struct {
 
 func (x *Refusal) Reset() {
 	*x = Refusal{}
-	mi := &file_chancery_proto_msgTypes[45]
+	mi := &file_chancery_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4147,7 +4238,7 @@ func (x *Refusal) String() string {
 func (*Refusal) ProtoMessage() {}
 
 func (x *Refusal) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[45]
+	mi := &file_chancery_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4160,7 +4251,7 @@ func (x *Refusal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refusal.ProtoReflect.Descriptor instead.
 func (*Refusal) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{45}
+	return file_chancery_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *Refusal) GetCode() uint32 {
@@ -4215,7 +4306,7 @@ type Certificate struct {
 
 func (x *Certificate) Reset() {
 	*x = Certificate{}
-	mi := &file_chancery_proto_msgTypes[46]
+	mi := &file_chancery_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4227,7 +4318,7 @@ func (x *Certificate) String() string {
 func (*Certificate) ProtoMessage() {}
 
 func (x *Certificate) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[46]
+	mi := &file_chancery_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4240,7 +4331,7 @@ func (x *Certificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Certificate.ProtoReflect.Descriptor instead.
 func (*Certificate) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{46}
+	return file_chancery_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *Certificate) GetSpiffeId() string {
@@ -4296,7 +4387,7 @@ type Bundle struct {
 
 func (x *Bundle) Reset() {
 	*x = Bundle{}
-	mi := &file_chancery_proto_msgTypes[47]
+	mi := &file_chancery_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4308,7 +4399,7 @@ func (x *Bundle) String() string {
 func (*Bundle) ProtoMessage() {}
 
 func (x *Bundle) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[47]
+	mi := &file_chancery_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4321,7 +4412,7 @@ func (x *Bundle) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Bundle.ProtoReflect.Descriptor instead.
 func (*Bundle) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{47}
+	return file_chancery_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *Bundle) GetTrustDomain() string {
@@ -4377,7 +4468,7 @@ type DomainRoots struct {
 
 func (x *DomainRoots) Reset() {
 	*x = DomainRoots{}
-	mi := &file_chancery_proto_msgTypes[48]
+	mi := &file_chancery_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4389,7 +4480,7 @@ func (x *DomainRoots) String() string {
 func (*DomainRoots) ProtoMessage() {}
 
 func (x *DomainRoots) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[48]
+	mi := &file_chancery_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4402,7 +4493,7 @@ func (x *DomainRoots) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DomainRoots.ProtoReflect.Descriptor instead.
 func (*DomainRoots) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{48}
+	return file_chancery_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *DomainRoots) GetTrustDomain() string {
@@ -4434,7 +4525,7 @@ type Federation struct {
 
 func (x *Federation) Reset() {
 	*x = Federation{}
-	mi := &file_chancery_proto_msgTypes[49]
+	mi := &file_chancery_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4446,7 +4537,7 @@ func (x *Federation) String() string {
 func (*Federation) ProtoMessage() {}
 
 func (x *Federation) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[49]
+	mi := &file_chancery_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4459,7 +4550,7 @@ func (x *Federation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Federation.ProtoReflect.Descriptor instead.
 func (*Federation) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{49}
+	return file_chancery_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *Federation) GetTrustDomain() string {
@@ -4497,7 +4588,7 @@ type ForeignBundle struct {
 
 func (x *ForeignBundle) Reset() {
 	*x = ForeignBundle{}
-	mi := &file_chancery_proto_msgTypes[50]
+	mi := &file_chancery_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4509,7 +4600,7 @@ func (x *ForeignBundle) String() string {
 func (*ForeignBundle) ProtoMessage() {}
 
 func (x *ForeignBundle) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[50]
+	mi := &file_chancery_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4522,7 +4613,7 @@ func (x *ForeignBundle) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForeignBundle.ProtoReflect.Descriptor instead.
 func (*ForeignBundle) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{50}
+	return file_chancery_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *ForeignBundle) GetTrustDomain() string {
@@ -4562,7 +4653,7 @@ type SignedFederation struct {
 
 func (x *SignedFederation) Reset() {
 	*x = SignedFederation{}
-	mi := &file_chancery_proto_msgTypes[51]
+	mi := &file_chancery_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4574,7 +4665,7 @@ func (x *SignedFederation) String() string {
 func (*SignedFederation) ProtoMessage() {}
 
 func (x *SignedFederation) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[51]
+	mi := &file_chancery_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4587,7 +4678,7 @@ func (x *SignedFederation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SignedFederation.ProtoReflect.Descriptor instead.
 func (*SignedFederation) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{51}
+	return file_chancery_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *SignedFederation) GetFederation() []byte {
@@ -4627,7 +4718,7 @@ type ServiceIdentities struct {
 
 func (x *ServiceIdentities) Reset() {
 	*x = ServiceIdentities{}
-	mi := &file_chancery_proto_msgTypes[52]
+	mi := &file_chancery_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4639,7 +4730,7 @@ func (x *ServiceIdentities) String() string {
 func (*ServiceIdentities) ProtoMessage() {}
 
 func (x *ServiceIdentities) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[52]
+	mi := &file_chancery_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4652,7 +4743,7 @@ func (x *ServiceIdentities) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceIdentities.ProtoReflect.Descriptor instead.
 func (*ServiceIdentities) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{52}
+	return file_chancery_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *ServiceIdentities) GetService() string {
@@ -4708,7 +4799,7 @@ type StartRotationRequest struct {
 
 func (x *StartRotationRequest) Reset() {
 	*x = StartRotationRequest{}
-	mi := &file_chancery_proto_msgTypes[53]
+	mi := &file_chancery_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4720,7 +4811,7 @@ func (x *StartRotationRequest) String() string {
 func (*StartRotationRequest) ProtoMessage() {}
 
 func (x *StartRotationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[53]
+	mi := &file_chancery_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4733,7 +4824,7 @@ func (x *StartRotationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartRotationRequest.ProtoReflect.Descriptor instead.
 func (*StartRotationRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{53}
+	return file_chancery_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *StartRotationRequest) GetKind() string {
@@ -4823,7 +4914,7 @@ type PlanRotationResponse struct {
 
 func (x *PlanRotationResponse) Reset() {
 	*x = PlanRotationResponse{}
-	mi := &file_chancery_proto_msgTypes[54]
+	mi := &file_chancery_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4835,7 +4926,7 @@ func (x *PlanRotationResponse) String() string {
 func (*PlanRotationResponse) ProtoMessage() {}
 
 func (x *PlanRotationResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[54]
+	mi := &file_chancery_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4848,7 +4939,7 @@ func (x *PlanRotationResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlanRotationResponse.ProtoReflect.Descriptor instead.
 func (*PlanRotationResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{54}
+	return file_chancery_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *PlanRotationResponse) GetNewRoot() string {
@@ -4926,7 +5017,7 @@ type PlannedPhase struct {
 
 func (x *PlannedPhase) Reset() {
 	*x = PlannedPhase{}
-	mi := &file_chancery_proto_msgTypes[55]
+	mi := &file_chancery_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4938,7 +5029,7 @@ func (x *PlannedPhase) String() string {
 func (*PlannedPhase) ProtoMessage() {}
 
 func (x *PlannedPhase) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[55]
+	mi := &file_chancery_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4951,7 +5042,7 @@ func (x *PlannedPhase) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlannedPhase.ProtoReflect.Descriptor instead.
 func (*PlannedPhase) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{55}
+	return file_chancery_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *PlannedPhase) GetPhase() string {
@@ -4997,7 +5088,7 @@ type GetRotationRequest struct {
 
 func (x *GetRotationRequest) Reset() {
 	*x = GetRotationRequest{}
-	mi := &file_chancery_proto_msgTypes[56]
+	mi := &file_chancery_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5009,7 +5100,7 @@ func (x *GetRotationRequest) String() string {
 func (*GetRotationRequest) ProtoMessage() {}
 
 func (x *GetRotationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[56]
+	mi := &file_chancery_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5022,7 +5113,7 @@ func (x *GetRotationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetRotationRequest.ProtoReflect.Descriptor instead.
 func (*GetRotationRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{56}
+	return file_chancery_proto_rawDescGZIP(), []int{57}
 }
 
 type ChangeRotationRequest struct {
@@ -5063,7 +5154,7 @@ type ChangeRotationRequest struct {
 
 func (x *ChangeRotationRequest) Reset() {
 	*x = ChangeRotationRequest{}
-	mi := &file_chancery_proto_msgTypes[57]
+	mi := &file_chancery_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5075,7 +5166,7 @@ func (x *ChangeRotationRequest) String() string {
 func (*ChangeRotationRequest) ProtoMessage() {}
 
 func (x *ChangeRotationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[57]
+	mi := &file_chancery_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5088,7 +5179,7 @@ func (x *ChangeRotationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeRotationRequest.ProtoReflect.Descriptor instead.
 func (*ChangeRotationRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{57}
+	return file_chancery_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *ChangeRotationRequest) GetChange() string {
@@ -5201,7 +5292,7 @@ type RotationStatus struct {
 
 func (x *RotationStatus) Reset() {
 	*x = RotationStatus{}
-	mi := &file_chancery_proto_msgTypes[58]
+	mi := &file_chancery_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5213,7 +5304,7 @@ func (x *RotationStatus) String() string {
 func (*RotationStatus) ProtoMessage() {}
 
 func (x *RotationStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[58]
+	mi := &file_chancery_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5226,7 +5317,7 @@ func (x *RotationStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotationStatus.ProtoReflect.Descriptor instead.
 func (*RotationStatus) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{58}
+	return file_chancery_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *RotationStatus) GetRotation() *Rotation {
@@ -5315,7 +5406,7 @@ type FormerUse struct {
 
 func (x *FormerUse) Reset() {
 	*x = FormerUse{}
-	mi := &file_chancery_proto_msgTypes[59]
+	mi := &file_chancery_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5327,7 +5418,7 @@ func (x *FormerUse) String() string {
 func (*FormerUse) ProtoMessage() {}
 
 func (x *FormerUse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[59]
+	mi := &file_chancery_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5340,7 +5431,7 @@ func (x *FormerUse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FormerUse.ProtoReflect.Descriptor instead.
 func (*FormerUse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{59}
+	return file_chancery_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *FormerUse) GetKind() string {
@@ -5441,7 +5532,7 @@ type Rotation struct {
 
 func (x *Rotation) Reset() {
 	*x = Rotation{}
-	mi := &file_chancery_proto_msgTypes[60]
+	mi := &file_chancery_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5453,7 +5544,7 @@ func (x *Rotation) String() string {
 func (*Rotation) ProtoMessage() {}
 
 func (x *Rotation) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[60]
+	mi := &file_chancery_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5466,7 +5557,7 @@ func (x *Rotation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rotation.ProtoReflect.Descriptor instead.
 func (*Rotation) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{60}
+	return file_chancery_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *Rotation) GetId() string {
@@ -5704,7 +5795,7 @@ type Gate struct {
 
 func (x *Gate) Reset() {
 	*x = Gate{}
-	mi := &file_chancery_proto_msgTypes[61]
+	mi := &file_chancery_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5716,7 +5807,7 @@ func (x *Gate) String() string {
 func (*Gate) ProtoMessage() {}
 
 func (x *Gate) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[61]
+	mi := &file_chancery_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5729,7 +5820,7 @@ func (x *Gate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Gate.ProtoReflect.Descriptor instead.
 func (*Gate) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{61}
+	return file_chancery_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *Gate) GetName() string {
@@ -5815,7 +5906,7 @@ type RotationWait struct {
 
 func (x *RotationWait) Reset() {
 	*x = RotationWait{}
-	mi := &file_chancery_proto_msgTypes[62]
+	mi := &file_chancery_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5827,7 +5918,7 @@ func (x *RotationWait) String() string {
 func (*RotationWait) ProtoMessage() {}
 
 func (x *RotationWait) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[62]
+	mi := &file_chancery_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5840,7 +5931,7 @@ func (x *RotationWait) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotationWait.ProtoReflect.Descriptor instead.
 func (*RotationWait) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{62}
+	return file_chancery_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *RotationWait) GetPhase() string {
@@ -5946,7 +6037,7 @@ type RotationProspect struct {
 
 func (x *RotationProspect) Reset() {
 	*x = RotationProspect{}
-	mi := &file_chancery_proto_msgTypes[63]
+	mi := &file_chancery_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5958,7 +6049,7 @@ func (x *RotationProspect) String() string {
 func (*RotationProspect) ProtoMessage() {}
 
 func (x *RotationProspect) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[63]
+	mi := &file_chancery_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5971,7 +6062,7 @@ func (x *RotationProspect) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotationProspect.ProtoReflect.Descriptor instead.
 func (*RotationProspect) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{63}
+	return file_chancery_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *RotationProspect) GetTime() *timestamppb.Timestamp {
@@ -6039,7 +6130,7 @@ type RotationOverride struct {
 
 func (x *RotationOverride) Reset() {
 	*x = RotationOverride{}
-	mi := &file_chancery_proto_msgTypes[64]
+	mi := &file_chancery_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6051,7 +6142,7 @@ func (x *RotationOverride) String() string {
 func (*RotationOverride) ProtoMessage() {}
 
 func (x *RotationOverride) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[64]
+	mi := &file_chancery_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6064,7 +6155,7 @@ func (x *RotationOverride) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotationOverride.ProtoReflect.Descriptor instead.
 func (*RotationOverride) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{64}
+	return file_chancery_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *RotationOverride) GetGate() string {
@@ -6110,7 +6201,7 @@ type ListReplicasRequest struct {
 
 func (x *ListReplicasRequest) Reset() {
 	*x = ListReplicasRequest{}
-	mi := &file_chancery_proto_msgTypes[65]
+	mi := &file_chancery_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6122,7 +6213,7 @@ func (x *ListReplicasRequest) String() string {
 func (*ListReplicasRequest) ProtoMessage() {}
 
 func (x *ListReplicasRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[65]
+	mi := &file_chancery_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6135,7 +6226,7 @@ func (x *ListReplicasRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListReplicasRequest.ProtoReflect.Descriptor instead.
 func (*ListReplicasRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{65}
+	return file_chancery_proto_rawDescGZIP(), []int{66}
 }
 
 type ListReplicasResponse struct {
@@ -6150,7 +6241,7 @@ type ListReplicasResponse struct {
 
 func (x *ListReplicasResponse) Reset() {
 	*x = ListReplicasResponse{}
-	mi := &file_chancery_proto_msgTypes[66]
+	mi := &file_chancery_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6162,7 +6253,7 @@ func (x *ListReplicasResponse) String() string {
 func (*ListReplicasResponse) ProtoMessage() {}
 
 func (x *ListReplicasResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[66]
+	mi := &file_chancery_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6175,7 +6266,7 @@ func (x *ListReplicasResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListReplicasResponse.ProtoReflect.Descriptor instead.
 func (*ListReplicasResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{66}
+	return file_chancery_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *ListReplicasResponse) GetReplicas() []*Replica {
@@ -6223,7 +6314,7 @@ type Replica struct {
 
 func (x *Replica) Reset() {
 	*x = Replica{}
-	mi := &file_chancery_proto_msgTypes[67]
+	mi := &file_chancery_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6235,7 +6326,7 @@ func (x *Replica) String() string {
 func (*Replica) ProtoMessage() {}
 
 func (x *Replica) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[67]
+	mi := &file_chancery_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6248,7 +6339,7 @@ func (x *Replica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replica.ProtoReflect.Descriptor instead.
 func (*Replica) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{67}
+	return file_chancery_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *Replica) GetName() string {
@@ -6338,7 +6429,7 @@ type ForgetReplicaRequest struct {
 
 func (x *ForgetReplicaRequest) Reset() {
 	*x = ForgetReplicaRequest{}
-	mi := &file_chancery_proto_msgTypes[68]
+	mi := &file_chancery_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6350,7 +6441,7 @@ func (x *ForgetReplicaRequest) String() string {
 func (*ForgetReplicaRequest) ProtoMessage() {}
 
 func (x *ForgetReplicaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[68]
+	mi := &file_chancery_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6363,7 +6454,7 @@ func (x *ForgetReplicaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetReplicaRequest.ProtoReflect.Descriptor instead.
 func (*ForgetReplicaRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{68}
+	return file_chancery_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *ForgetReplicaRequest) GetName() string {
@@ -6381,7 +6472,7 @@ type ForgetReplicaResponse struct {
 
 func (x *ForgetReplicaResponse) Reset() {
 	*x = ForgetReplicaResponse{}
-	mi := &file_chancery_proto_msgTypes[69]
+	mi := &file_chancery_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6393,7 +6484,7 @@ func (x *ForgetReplicaResponse) String() string {
 func (*ForgetReplicaResponse) ProtoMessage() {}
 
 func (x *ForgetReplicaResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[69]
+	mi := &file_chancery_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6406,7 +6497,7 @@ func (x *ForgetReplicaResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetReplicaResponse.ProtoReflect.Descriptor instead.
 func (*ForgetReplicaResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{69}
+	return file_chancery_proto_rawDescGZIP(), []int{70}
 }
 
 type ResealStateRequest struct {
@@ -6417,7 +6508,7 @@ type ResealStateRequest struct {
 
 func (x *ResealStateRequest) Reset() {
 	*x = ResealStateRequest{}
-	mi := &file_chancery_proto_msgTypes[70]
+	mi := &file_chancery_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6429,7 +6520,7 @@ func (x *ResealStateRequest) String() string {
 func (*ResealStateRequest) ProtoMessage() {}
 
 func (x *ResealStateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[70]
+	mi := &file_chancery_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6442,7 +6533,7 @@ func (x *ResealStateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResealStateRequest.ProtoReflect.Descriptor instead.
 func (*ResealStateRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{70}
+	return file_chancery_proto_rawDescGZIP(), []int{71}
 }
 
 type ResealStateResponse struct {
@@ -6455,7 +6546,7 @@ type ResealStateResponse struct {
 
 func (x *ResealStateResponse) Reset() {
 	*x = ResealStateResponse{}
-	mi := &file_chancery_proto_msgTypes[71]
+	mi := &file_chancery_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6467,7 +6558,7 @@ func (x *ResealStateResponse) String() string {
 func (*ResealStateResponse) ProtoMessage() {}
 
 func (x *ResealStateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[71]
+	mi := &file_chancery_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6480,7 +6571,7 @@ func (x *ResealStateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResealStateResponse.ProtoReflect.Descriptor instead.
 func (*ResealStateResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{71}
+	return file_chancery_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *ResealStateResponse) GetRemainingKeys() []string {
@@ -6498,7 +6589,7 @@ type ExportStateRequest struct {
 
 func (x *ExportStateRequest) Reset() {
 	*x = ExportStateRequest{}
-	mi := &file_chancery_proto_msgTypes[72]
+	mi := &file_chancery_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6510,7 +6601,7 @@ func (x *ExportStateRequest) String() string {
 func (*ExportStateRequest) ProtoMessage() {}
 
 func (x *ExportStateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[72]
+	mi := &file_chancery_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6523,7 +6614,7 @@ func (x *ExportStateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportStateRequest.ProtoReflect.Descriptor instead.
 func (*ExportStateRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{72}
+	return file_chancery_proto_rawDescGZIP(), []int{73}
 }
 
 type ExportStateResponse struct {
@@ -6536,7 +6627,7 @@ type ExportStateResponse struct {
 
 func (x *ExportStateResponse) Reset() {
 	*x = ExportStateResponse{}
-	mi := &file_chancery_proto_msgTypes[73]
+	mi := &file_chancery_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6548,7 +6639,7 @@ func (x *ExportStateResponse) String() string {
 func (*ExportStateResponse) ProtoMessage() {}
 
 func (x *ExportStateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[73]
+	mi := &file_chancery_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6561,7 +6652,7 @@ func (x *ExportStateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportStateResponse.ProtoReflect.Descriptor instead.
 func (*ExportStateResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{73}
+	return file_chancery_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *ExportStateResponse) GetExport() []byte {
@@ -6589,7 +6680,7 @@ type Predicate struct {
 
 func (x *Predicate) Reset() {
 	*x = Predicate{}
-	mi := &file_chancery_proto_msgTypes[74]
+	mi := &file_chancery_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6601,7 +6692,7 @@ func (x *Predicate) String() string {
 func (*Predicate) ProtoMessage() {}
 
 func (x *Predicate) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[74]
+	mi := &file_chancery_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6614,7 +6705,7 @@ func (x *Predicate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Predicate.ProtoReflect.Descriptor instead.
 func (*Predicate) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{74}
+	return file_chancery_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *Predicate) GetSerial() string {
@@ -6662,7 +6753,7 @@ type RevokeRequest struct {
 
 func (x *RevokeRequest) Reset() {
 	*x = RevokeRequest{}
-	mi := &file_chancery_proto_msgTypes[75]
+	mi := &file_chancery_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6674,7 +6765,7 @@ func (x *RevokeRequest) String() string {
 func (*RevokeRequest) ProtoMessage() {}
 
 func (x *RevokeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[75]
+	mi := &file_chancery_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6687,7 +6778,7 @@ func (x *RevokeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeRequest.ProtoReflect.Descriptor instead.
 func (*RevokeRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{75}
+	return file_chancery_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *RevokeRequest) GetPredicate() *Predicate {
@@ -6755,7 +6846,7 @@ type RevokeResponse struct {
 
 func (x *RevokeResponse) Reset() {
 	*x = RevokeResponse{}
-	mi := &file_chancery_proto_msgTypes[76]
+	mi := &file_chancery_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6767,7 +6858,7 @@ func (x *RevokeResponse) String() string {
 func (*RevokeResponse) ProtoMessage() {}
 
 func (x *RevokeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[76]
+	mi := &file_chancery_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6780,7 +6871,7 @@ func (x *RevokeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeResponse.ProtoReflect.Descriptor instead.
 func (*RevokeResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{76}
+	return file_chancery_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *RevokeResponse) GetCertificates() []*RevokedCertificate {
@@ -6894,7 +6985,7 @@ type PublishedCRLs struct {
 
 func (x *PublishedCRLs) Reset() {
 	*x = PublishedCRLs{}
-	mi := &file_chancery_proto_msgTypes[77]
+	mi := &file_chancery_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6906,7 +6997,7 @@ func (x *PublishedCRLs) String() string {
 func (*PublishedCRLs) ProtoMessage() {}
 
 func (x *PublishedCRLs) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[77]
+	mi := &file_chancery_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6919,7 +7010,7 @@ func (x *PublishedCRLs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PublishedCRLs.ProtoReflect.Descriptor instead.
 func (*PublishedCRLs) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{77}
+	return file_chancery_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *PublishedCRLs) GetNumber() uint64 {
@@ -6952,7 +7043,7 @@ type RevokedCertificate struct {
 
 func (x *RevokedCertificate) Reset() {
 	*x = RevokedCertificate{}
-	mi := &file_chancery_proto_msgTypes[78]
+	mi := &file_chancery_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6964,7 +7055,7 @@ func (x *RevokedCertificate) String() string {
 func (*RevokedCertificate) ProtoMessage() {}
 
 func (x *RevokedCertificate) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[78]
+	mi := &file_chancery_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6977,7 +7068,7 @@ func (x *RevokedCertificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokedCertificate.ProtoReflect.Descriptor instead.
 func (*RevokedCertificate) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{78}
+	return file_chancery_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *RevokedCertificate) GetSerial() string {
@@ -7018,7 +7109,7 @@ type RestoreRequest struct {
 
 func (x *RestoreRequest) Reset() {
 	*x = RestoreRequest{}
-	mi := &file_chancery_proto_msgTypes[79]
+	mi := &file_chancery_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7030,7 +7121,7 @@ func (x *RestoreRequest) String() string {
 func (*RestoreRequest) ProtoMessage() {}
 
 func (x *RestoreRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[79]
+	mi := &file_chancery_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7043,7 +7134,7 @@ func (x *RestoreRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreRequest.ProtoReflect.Descriptor instead.
 func (*RestoreRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{79}
+	return file_chancery_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *RestoreRequest) GetSpiffeId() string {
@@ -7061,7 +7152,7 @@ type RestoreResponse struct {
 
 func (x *RestoreResponse) Reset() {
 	*x = RestoreResponse{}
-	mi := &file_chancery_proto_msgTypes[80]
+	mi := &file_chancery_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7073,7 +7164,7 @@ func (x *RestoreResponse) String() string {
 func (*RestoreResponse) ProtoMessage() {}
 
 func (x *RestoreResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[80]
+	mi := &file_chancery_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7086,7 +7177,7 @@ func (x *RestoreResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreResponse.ProtoReflect.Descriptor instead.
 func (*RestoreResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{80}
+	return file_chancery_proto_rawDescGZIP(), []int{81}
 }
 
 type ListRevocationsRequest struct {
@@ -7101,7 +7192,7 @@ type ListRevocationsRequest struct {
 
 func (x *ListRevocationsRequest) Reset() {
 	*x = ListRevocationsRequest{}
-	mi := &file_chancery_proto_msgTypes[81]
+	mi := &file_chancery_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7113,7 +7204,7 @@ func (x *ListRevocationsRequest) String() string {
 func (*ListRevocationsRequest) ProtoMessage() {}
 
 func (x *ListRevocationsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[81]
+	mi := &file_chancery_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7126,7 +7217,7 @@ func (x *ListRevocationsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRevocationsRequest.ProtoReflect.Descriptor instead.
 func (*ListRevocationsRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{81}
+	return file_chancery_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *ListRevocationsRequest) GetWait() *durationpb.Duration {
@@ -7166,7 +7257,7 @@ type ListRevocationsResponse struct {
 
 func (x *ListRevocationsResponse) Reset() {
 	*x = ListRevocationsResponse{}
-	mi := &file_chancery_proto_msgTypes[82]
+	mi := &file_chancery_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7178,7 +7269,7 @@ func (x *ListRevocationsResponse) String() string {
 func (*ListRevocationsResponse) ProtoMessage() {}
 
 func (x *ListRevocationsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[82]
+	mi := &file_chancery_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7191,7 +7282,7 @@ func (x *ListRevocationsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRevocationsResponse.ProtoReflect.Descriptor instead.
 func (*ListRevocationsResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{82}
+	return file_chancery_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *ListRevocationsResponse) GetRevocations() []*Revocation {
@@ -7270,7 +7361,7 @@ type Revocation struct {
 
 func (x *Revocation) Reset() {
 	*x = Revocation{}
-	mi := &file_chancery_proto_msgTypes[83]
+	mi := &file_chancery_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7282,7 +7373,7 @@ func (x *Revocation) String() string {
 func (*Revocation) ProtoMessage() {}
 
 func (x *Revocation) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[83]
+	mi := &file_chancery_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7295,7 +7386,7 @@ func (x *Revocation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Revocation.ProtoReflect.Descriptor instead.
 func (*Revocation) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{83}
+	return file_chancery_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *Revocation) GetId() string {
@@ -7355,7 +7446,7 @@ type ListServedRequest struct {
 
 func (x *ListServedRequest) Reset() {
 	*x = ListServedRequest{}
-	mi := &file_chancery_proto_msgTypes[84]
+	mi := &file_chancery_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7367,7 +7458,7 @@ func (x *ListServedRequest) String() string {
 func (*ListServedRequest) ProtoMessage() {}
 
 func (x *ListServedRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[84]
+	mi := &file_chancery_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7380,7 +7471,7 @@ func (x *ListServedRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServedRequest.ProtoReflect.Descriptor instead.
 func (*ListServedRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{84}
+	return file_chancery_proto_rawDescGZIP(), []int{85}
 }
 
 type ListServedResponse struct {
@@ -7394,7 +7485,7 @@ type ListServedResponse struct {
 
 func (x *ListServedResponse) Reset() {
 	*x = ListServedResponse{}
-	mi := &file_chancery_proto_msgTypes[85]
+	mi := &file_chancery_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7406,7 +7497,7 @@ func (x *ListServedResponse) String() string {
 func (*ListServedResponse) ProtoMessage() {}
 
 func (x *ListServedResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[85]
+	mi := &file_chancery_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7419,7 +7510,7 @@ func (x *ListServedResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServedResponse.ProtoReflect.Descriptor instead.
 func (*ListServedResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{85}
+	return file_chancery_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *ListServedResponse) GetAgents() []*ServedByAgent {
@@ -7450,7 +7541,7 @@ type ServedByAgent struct {
 
 func (x *ServedByAgent) Reset() {
 	*x = ServedByAgent{}
-	mi := &file_chancery_proto_msgTypes[86]
+	mi := &file_chancery_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7462,7 +7553,7 @@ func (x *ServedByAgent) String() string {
 func (*ServedByAgent) ProtoMessage() {}
 
 func (x *ServedByAgent) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[86]
+	mi := &file_chancery_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7475,7 +7566,7 @@ func (x *ServedByAgent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServedByAgent.ProtoReflect.Descriptor instead.
 func (*ServedByAgent) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{86}
+	return file_chancery_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *ServedByAgent) GetSpiffeId() string {
@@ -7511,7 +7602,7 @@ type RequestIssuerRequest struct {
 
 func (x *RequestIssuerRequest) Reset() {
 	*x = RequestIssuerRequest{}
-	mi := &file_chancery_proto_msgTypes[87]
+	mi := &file_chancery_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7523,7 +7614,7 @@ func (x *RequestIssuerRequest) String() string {
 func (*RequestIssuerRequest) ProtoMessage() {}
 
 func (x *RequestIssuerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[87]
+	mi := &file_chancery_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7536,7 +7627,7 @@ func (x *RequestIssuerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequestIssuerRequest.ProtoReflect.Descriptor instead.
 func (*RequestIssuerRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{87}
+	return file_chancery_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *RequestIssuerRequest) GetFresh() bool {
@@ -7563,7 +7654,7 @@ type RequestIssuerResponse struct {
 
 func (x *RequestIssuerResponse) Reset() {
 	*x = RequestIssuerResponse{}
-	mi := &file_chancery_proto_msgTypes[88]
+	mi := &file_chancery_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7575,7 +7666,7 @@ func (x *RequestIssuerResponse) String() string {
 func (*RequestIssuerResponse) ProtoMessage() {}
 
 func (x *RequestIssuerResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[88]
+	mi := &file_chancery_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7588,7 +7679,7 @@ func (x *RequestIssuerResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequestIssuerResponse.ProtoReflect.Descriptor instead.
 func (*RequestIssuerResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{88}
+	return file_chancery_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *RequestIssuerResponse) GetRequest() []byte {
@@ -7608,7 +7699,7 @@ type ImportIssuerRequest struct {
 
 func (x *ImportIssuerRequest) Reset() {
 	*x = ImportIssuerRequest{}
-	mi := &file_chancery_proto_msgTypes[89]
+	mi := &file_chancery_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7620,7 +7711,7 @@ func (x *ImportIssuerRequest) String() string {
 func (*ImportIssuerRequest) ProtoMessage() {}
 
 func (x *ImportIssuerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[89]
+	mi := &file_chancery_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7633,7 +7724,7 @@ func (x *ImportIssuerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportIssuerRequest.ProtoReflect.Descriptor instead.
 func (*ImportIssuerRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{89}
+	return file_chancery_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *ImportIssuerRequest) GetCertificates() [][]byte {
@@ -7655,7 +7746,7 @@ type ImportIssuerResponse struct {
 
 func (x *ImportIssuerResponse) Reset() {
 	*x = ImportIssuerResponse{}
-	mi := &file_chancery_proto_msgTypes[90]
+	mi := &file_chancery_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7667,7 +7758,7 @@ func (x *ImportIssuerResponse) String() string {
 func (*ImportIssuerResponse) ProtoMessage() {}
 
 func (x *ImportIssuerResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[90]
+	mi := &file_chancery_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7680,7 +7771,7 @@ func (x *ImportIssuerResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportIssuerResponse.ProtoReflect.Descriptor instead.
 func (*ImportIssuerResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{90}
+	return file_chancery_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *ImportIssuerResponse) GetRotation() string {
@@ -7705,7 +7796,7 @@ type GetAuthoritiesRequest struct {
 
 func (x *GetAuthoritiesRequest) Reset() {
 	*x = GetAuthoritiesRequest{}
-	mi := &file_chancery_proto_msgTypes[91]
+	mi := &file_chancery_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7717,7 +7808,7 @@ func (x *GetAuthoritiesRequest) String() string {
 func (*GetAuthoritiesRequest) ProtoMessage() {}
 
 func (x *GetAuthoritiesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[91]
+	mi := &file_chancery_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7730,7 +7821,7 @@ func (x *GetAuthoritiesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetAuthoritiesRequest.ProtoReflect.Descriptor instead.
 func (*GetAuthoritiesRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{91}
+	return file_chancery_proto_rawDescGZIP(), []int{92}
 }
 
 type GetAuthoritiesResponse struct {
@@ -7742,7 +7833,7 @@ type GetAuthoritiesResponse struct {
 
 func (x *GetAuthoritiesResponse) Reset() {
 	*x = GetAuthoritiesResponse{}
-	mi := &file_chancery_proto_msgTypes[92]
+	mi := &file_chancery_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7754,7 +7845,7 @@ func (x *GetAuthoritiesResponse) String() string {
 func (*GetAuthoritiesResponse) ProtoMessage() {}
 
 func (x *GetAuthoritiesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[92]
+	mi := &file_chancery_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7767,7 +7858,7 @@ func (x *GetAuthoritiesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetAuthoritiesResponse.ProtoReflect.Descriptor instead.
 func (*GetAuthoritiesResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{92}
+	return file_chancery_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *GetAuthoritiesResponse) GetDomains() []*DomainAuthorities {
@@ -7792,7 +7883,7 @@ type DomainAuthorities struct {
 
 func (x *DomainAuthorities) Reset() {
 	*x = DomainAuthorities{}
-	mi := &file_chancery_proto_msgTypes[93]
+	mi := &file_chancery_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7804,7 +7895,7 @@ func (x *DomainAuthorities) String() string {
 func (*DomainAuthorities) ProtoMessage() {}
 
 func (x *DomainAuthorities) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[93]
+	mi := &file_chancery_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7817,7 +7908,7 @@ func (x *DomainAuthorities) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DomainAuthorities.ProtoReflect.Descriptor instead.
 func (*DomainAuthorities) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{93}
+	return file_chancery_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *DomainAuthorities) GetTrustDomain() string {
@@ -7868,7 +7959,7 @@ type Authority struct {
 
 func (x *Authority) Reset() {
 	*x = Authority{}
-	mi := &file_chancery_proto_msgTypes[94]
+	mi := &file_chancery_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7880,7 +7971,7 @@ func (x *Authority) String() string {
 func (*Authority) ProtoMessage() {}
 
 func (x *Authority) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[94]
+	mi := &file_chancery_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7893,7 +7984,7 @@ func (x *Authority) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Authority.ProtoReflect.Descriptor instead.
 func (*Authority) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{94}
+	return file_chancery_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *Authority) GetId() string {
@@ -7955,7 +8046,7 @@ type Capacity struct {
 
 func (x *Capacity) Reset() {
 	*x = Capacity{}
-	mi := &file_chancery_proto_msgTypes[95]
+	mi := &file_chancery_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7967,7 +8058,7 @@ func (x *Capacity) String() string {
 func (*Capacity) ProtoMessage() {}
 
 func (x *Capacity) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[95]
+	mi := &file_chancery_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7980,7 +8071,7 @@ func (x *Capacity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Capacity.ProtoReflect.Descriptor instead.
 func (*Capacity) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{95}
+	return file_chancery_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *Capacity) GetName() string {
@@ -8026,7 +8117,7 @@ type GetStatusRequest struct {
 
 func (x *GetStatusRequest) Reset() {
 	*x = GetStatusRequest{}
-	mi := &file_chancery_proto_msgTypes[96]
+	mi := &file_chancery_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8038,7 +8129,7 @@ func (x *GetStatusRequest) String() string {
 func (*GetStatusRequest) ProtoMessage() {}
 
 func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[96]
+	mi := &file_chancery_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8051,7 +8142,7 @@ func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetStatusRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{96}
+	return file_chancery_proto_rawDescGZIP(), []int{97}
 }
 
 // GetStatusResponse describes the health of the responding server. An error field is empty if there is no error.
@@ -8130,7 +8221,7 @@ type GetStatusResponse struct {
 
 func (x *GetStatusResponse) Reset() {
 	*x = GetStatusResponse{}
-	mi := &file_chancery_proto_msgTypes[97]
+	mi := &file_chancery_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8142,7 +8233,7 @@ func (x *GetStatusResponse) String() string {
 func (*GetStatusResponse) ProtoMessage() {}
 
 func (x *GetStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[97]
+	mi := &file_chancery_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8155,7 +8246,7 @@ func (x *GetStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{97}
+	return file_chancery_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *GetStatusResponse) GetTime() *timestamppb.Timestamp {
@@ -8413,7 +8504,7 @@ type ListTrustRequest struct {
 
 func (x *ListTrustRequest) Reset() {
 	*x = ListTrustRequest{}
-	mi := &file_chancery_proto_msgTypes[98]
+	mi := &file_chancery_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8425,7 +8516,7 @@ func (x *ListTrustRequest) String() string {
 func (*ListTrustRequest) ProtoMessage() {}
 
 func (x *ListTrustRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[98]
+	mi := &file_chancery_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8438,7 +8529,7 @@ func (x *ListTrustRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTrustRequest.ProtoReflect.Descriptor instead.
 func (*ListTrustRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{98}
+	return file_chancery_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *ListTrustRequest) GetTrustDomain() string {
@@ -8460,7 +8551,7 @@ type ListTrustResponse struct {
 
 func (x *ListTrustResponse) Reset() {
 	*x = ListTrustResponse{}
-	mi := &file_chancery_proto_msgTypes[99]
+	mi := &file_chancery_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8472,7 +8563,7 @@ func (x *ListTrustResponse) String() string {
 func (*ListTrustResponse) ProtoMessage() {}
 
 func (x *ListTrustResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[99]
+	mi := &file_chancery_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8485,7 +8576,7 @@ func (x *ListTrustResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTrustResponse.ProtoReflect.Descriptor instead.
 func (*ListTrustResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{99}
+	return file_chancery_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *ListTrustResponse) GetDomains() []*TrustedDomain {
@@ -8527,7 +8618,7 @@ type TrustedDomain struct {
 
 func (x *TrustedDomain) Reset() {
 	*x = TrustedDomain{}
-	mi := &file_chancery_proto_msgTypes[100]
+	mi := &file_chancery_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8539,7 +8630,7 @@ func (x *TrustedDomain) String() string {
 func (*TrustedDomain) ProtoMessage() {}
 
 func (x *TrustedDomain) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[100]
+	mi := &file_chancery_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8552,7 +8643,7 @@ func (x *TrustedDomain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrustedDomain.ProtoReflect.Descriptor instead.
 func (*TrustedDomain) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{100}
+	return file_chancery_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *TrustedDomain) GetTrustDomain() string {
@@ -8636,7 +8727,7 @@ type Relationship struct {
 
 func (x *Relationship) Reset() {
 	*x = Relationship{}
-	mi := &file_chancery_proto_msgTypes[101]
+	mi := &file_chancery_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8648,7 +8739,7 @@ func (x *Relationship) String() string {
 func (*Relationship) ProtoMessage() {}
 
 func (x *Relationship) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[101]
+	mi := &file_chancery_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8661,7 +8752,7 @@ func (x *Relationship) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Relationship.ProtoReflect.Descriptor instead.
 func (*Relationship) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{101}
+	return file_chancery_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *Relationship) GetUrl() string {
@@ -8736,7 +8827,7 @@ type ImportTrustRequest struct {
 
 func (x *ImportTrustRequest) Reset() {
 	*x = ImportTrustRequest{}
-	mi := &file_chancery_proto_msgTypes[102]
+	mi := &file_chancery_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8748,7 +8839,7 @@ func (x *ImportTrustRequest) String() string {
 func (*ImportTrustRequest) ProtoMessage() {}
 
 func (x *ImportTrustRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[102]
+	mi := &file_chancery_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8761,7 +8852,7 @@ func (x *ImportTrustRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportTrustRequest.ProtoReflect.Descriptor instead.
 func (*ImportTrustRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{102}
+	return file_chancery_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *ImportTrustRequest) GetTrustDomain() string {
@@ -8802,7 +8893,7 @@ type ImportTrustResponse struct {
 
 func (x *ImportTrustResponse) Reset() {
 	*x = ImportTrustResponse{}
-	mi := &file_chancery_proto_msgTypes[103]
+	mi := &file_chancery_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8814,7 +8905,7 @@ func (x *ImportTrustResponse) String() string {
 func (*ImportTrustResponse) ProtoMessage() {}
 
 func (x *ImportTrustResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[103]
+	mi := &file_chancery_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8827,7 +8918,7 @@ func (x *ImportTrustResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportTrustResponse.ProtoReflect.Descriptor instead.
 func (*ImportTrustResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{103}
+	return file_chancery_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *ImportTrustResponse) GetChanged() bool {
@@ -8847,7 +8938,7 @@ type RefreshTrustRequest struct {
 
 func (x *RefreshTrustRequest) Reset() {
 	*x = RefreshTrustRequest{}
-	mi := &file_chancery_proto_msgTypes[104]
+	mi := &file_chancery_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8859,7 +8950,7 @@ func (x *RefreshTrustRequest) String() string {
 func (*RefreshTrustRequest) ProtoMessage() {}
 
 func (x *RefreshTrustRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[104]
+	mi := &file_chancery_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8872,7 +8963,7 @@ func (x *RefreshTrustRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RefreshTrustRequest.ProtoReflect.Descriptor instead.
 func (*RefreshTrustRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{104}
+	return file_chancery_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *RefreshTrustRequest) GetTrustDomain() string {
@@ -8892,7 +8983,7 @@ type RefreshTrustResponse struct {
 
 func (x *RefreshTrustResponse) Reset() {
 	*x = RefreshTrustResponse{}
-	mi := &file_chancery_proto_msgTypes[105]
+	mi := &file_chancery_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8904,7 +8995,7 @@ func (x *RefreshTrustResponse) String() string {
 func (*RefreshTrustResponse) ProtoMessage() {}
 
 func (x *RefreshTrustResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[105]
+	mi := &file_chancery_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8917,7 +9008,7 @@ func (x *RefreshTrustResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RefreshTrustResponse.ProtoReflect.Descriptor instead.
 func (*RefreshTrustResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{105}
+	return file_chancery_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *RefreshTrustResponse) GetDomains() []*TrustedDomain {
@@ -8937,7 +9028,7 @@ type ShowNamingRequest struct {
 
 func (x *ShowNamingRequest) Reset() {
 	*x = ShowNamingRequest{}
-	mi := &file_chancery_proto_msgTypes[106]
+	mi := &file_chancery_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8949,7 +9040,7 @@ func (x *ShowNamingRequest) String() string {
 func (*ShowNamingRequest) ProtoMessage() {}
 
 func (x *ShowNamingRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[106]
+	mi := &file_chancery_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8962,7 +9053,7 @@ func (x *ShowNamingRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShowNamingRequest.ProtoReflect.Descriptor instead.
 func (*ShowNamingRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{106}
+	return file_chancery_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *ShowNamingRequest) GetService() string {
@@ -8986,7 +9077,7 @@ type ShowNamingResponse struct {
 
 func (x *ShowNamingResponse) Reset() {
 	*x = ShowNamingResponse{}
-	mi := &file_chancery_proto_msgTypes[107]
+	mi := &file_chancery_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8998,7 +9089,7 @@ func (x *ShowNamingResponse) String() string {
 func (*ShowNamingResponse) ProtoMessage() {}
 
 func (x *ShowNamingResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[107]
+	mi := &file_chancery_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9011,7 +9102,7 @@ func (x *ShowNamingResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShowNamingResponse.ProtoReflect.Descriptor instead.
 func (*ShowNamingResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{107}
+	return file_chancery_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *ShowNamingResponse) GetServices() []*NamedService {
@@ -9051,7 +9142,7 @@ type NamedService struct {
 
 func (x *NamedService) Reset() {
 	*x = NamedService{}
-	mi := &file_chancery_proto_msgTypes[108]
+	mi := &file_chancery_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9063,7 +9154,7 @@ func (x *NamedService) String() string {
 func (*NamedService) ProtoMessage() {}
 
 func (x *NamedService) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[108]
+	mi := &file_chancery_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9076,7 +9167,7 @@ func (x *NamedService) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NamedService.ProtoReflect.Descriptor instead.
 func (*NamedService) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{108}
+	return file_chancery_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *NamedService) GetService() string {
@@ -9123,7 +9214,7 @@ type NamedIdentity struct {
 
 func (x *NamedIdentity) Reset() {
 	*x = NamedIdentity{}
-	mi := &file_chancery_proto_msgTypes[109]
+	mi := &file_chancery_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9135,7 +9226,7 @@ func (x *NamedIdentity) String() string {
 func (*NamedIdentity) ProtoMessage() {}
 
 func (x *NamedIdentity) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[109]
+	mi := &file_chancery_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9148,7 +9239,7 @@ func (x *NamedIdentity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NamedIdentity.ProtoReflect.Descriptor instead.
 func (*NamedIdentity) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{109}
+	return file_chancery_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *NamedIdentity) GetSpiffeId() string {
@@ -9193,7 +9284,7 @@ type ListPoliciesRequest struct {
 
 func (x *ListPoliciesRequest) Reset() {
 	*x = ListPoliciesRequest{}
-	mi := &file_chancery_proto_msgTypes[110]
+	mi := &file_chancery_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9205,7 +9296,7 @@ func (x *ListPoliciesRequest) String() string {
 func (*ListPoliciesRequest) ProtoMessage() {}
 
 func (x *ListPoliciesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[110]
+	mi := &file_chancery_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9218,7 +9309,7 @@ func (x *ListPoliciesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListPoliciesRequest.ProtoReflect.Descriptor instead.
 func (*ListPoliciesRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{110}
+	return file_chancery_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *ListPoliciesRequest) GetNamespace() string {
@@ -9265,7 +9356,7 @@ type ListPoliciesResponse struct {
 
 func (x *ListPoliciesResponse) Reset() {
 	*x = ListPoliciesResponse{}
-	mi := &file_chancery_proto_msgTypes[111]
+	mi := &file_chancery_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9277,7 +9368,7 @@ func (x *ListPoliciesResponse) String() string {
 func (*ListPoliciesResponse) ProtoMessage() {}
 
 func (x *ListPoliciesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[111]
+	mi := &file_chancery_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9290,7 +9381,7 @@ func (x *ListPoliciesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListPoliciesResponse.ProtoReflect.Descriptor instead.
 func (*ListPoliciesResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{111}
+	return file_chancery_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *ListPoliciesResponse) GetPolicies() []*PolicyStatus {
@@ -9353,7 +9444,7 @@ type WorkloadCohorts struct {
 
 func (x *WorkloadCohorts) Reset() {
 	*x = WorkloadCohorts{}
-	mi := &file_chancery_proto_msgTypes[112]
+	mi := &file_chancery_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9365,7 +9456,7 @@ func (x *WorkloadCohorts) String() string {
 func (*WorkloadCohorts) ProtoMessage() {}
 
 func (x *WorkloadCohorts) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[112]
+	mi := &file_chancery_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9378,7 +9469,7 @@ func (x *WorkloadCohorts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkloadCohorts.ProtoReflect.Descriptor instead.
 func (*WorkloadCohorts) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{112}
+	return file_chancery_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *WorkloadCohorts) GetAll() []*WorkloadCohorts_Cohort {
@@ -9405,7 +9496,7 @@ type PolicyStatus struct {
 
 func (x *PolicyStatus) Reset() {
 	*x = PolicyStatus{}
-	mi := &file_chancery_proto_msgTypes[113]
+	mi := &file_chancery_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9417,7 +9508,7 @@ func (x *PolicyStatus) String() string {
 func (*PolicyStatus) ProtoMessage() {}
 
 func (x *PolicyStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[113]
+	mi := &file_chancery_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9430,7 +9521,7 @@ func (x *PolicyStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PolicyStatus.ProtoReflect.Descriptor instead.
 func (*PolicyStatus) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{113}
+	return file_chancery_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *PolicyStatus) GetStatus() []byte {
@@ -9473,7 +9564,7 @@ type ExportPoliciesRequest struct {
 
 func (x *ExportPoliciesRequest) Reset() {
 	*x = ExportPoliciesRequest{}
-	mi := &file_chancery_proto_msgTypes[114]
+	mi := &file_chancery_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9485,7 +9576,7 @@ func (x *ExportPoliciesRequest) String() string {
 func (*ExportPoliciesRequest) ProtoMessage() {}
 
 func (x *ExportPoliciesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[114]
+	mi := &file_chancery_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9498,7 +9589,7 @@ func (x *ExportPoliciesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportPoliciesRequest.ProtoReflect.Descriptor instead.
 func (*ExportPoliciesRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{114}
+	return file_chancery_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *ExportPoliciesRequest) GetQuery() *WorkloadQuery {
@@ -9541,7 +9632,7 @@ type WorkloadQuery struct {
 
 func (x *WorkloadQuery) Reset() {
 	*x = WorkloadQuery{}
-	mi := &file_chancery_proto_msgTypes[115]
+	mi := &file_chancery_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9553,7 +9644,7 @@ func (x *WorkloadQuery) String() string {
 func (*WorkloadQuery) ProtoMessage() {}
 
 func (x *WorkloadQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[115]
+	mi := &file_chancery_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9566,7 +9657,7 @@ func (x *WorkloadQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkloadQuery.ProtoReflect.Descriptor instead.
 func (*WorkloadQuery) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{115}
+	return file_chancery_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *WorkloadQuery) GetSearch() string {
@@ -9650,7 +9741,7 @@ type WorkloadSummary struct {
 
 func (x *WorkloadSummary) Reset() {
 	*x = WorkloadSummary{}
-	mi := &file_chancery_proto_msgTypes[116]
+	mi := &file_chancery_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9662,7 +9753,7 @@ func (x *WorkloadSummary) String() string {
 func (*WorkloadSummary) ProtoMessage() {}
 
 func (x *WorkloadSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[116]
+	mi := &file_chancery_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9675,7 +9766,7 @@ func (x *WorkloadSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkloadSummary.ProtoReflect.Descriptor instead.
 func (*WorkloadSummary) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{116}
+	return file_chancery_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *WorkloadSummary) GetPods() uint64 {
@@ -9743,7 +9834,7 @@ type WorkloadCoverage struct {
 
 func (x *WorkloadCoverage) Reset() {
 	*x = WorkloadCoverage{}
-	mi := &file_chancery_proto_msgTypes[117]
+	mi := &file_chancery_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9755,7 +9846,7 @@ func (x *WorkloadCoverage) String() string {
 func (*WorkloadCoverage) ProtoMessage() {}
 
 func (x *WorkloadCoverage) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[117]
+	mi := &file_chancery_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9768,7 +9859,7 @@ func (x *WorkloadCoverage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkloadCoverage.ProtoReflect.Descriptor instead.
 func (*WorkloadCoverage) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{117}
+	return file_chancery_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *WorkloadCoverage) GetNamespace() string {
@@ -9826,7 +9917,7 @@ type ExportPoliciesResponse struct {
 
 func (x *ExportPoliciesResponse) Reset() {
 	*x = ExportPoliciesResponse{}
-	mi := &file_chancery_proto_msgTypes[118]
+	mi := &file_chancery_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9838,7 +9929,7 @@ func (x *ExportPoliciesResponse) String() string {
 func (*ExportPoliciesResponse) ProtoMessage() {}
 
 func (x *ExportPoliciesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[118]
+	mi := &file_chancery_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9851,7 +9942,7 @@ func (x *ExportPoliciesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportPoliciesResponse.ProtoReflect.Descriptor instead.
 func (*ExportPoliciesResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{118}
+	return file_chancery_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *ExportPoliciesResponse) GetMesh() []byte {
@@ -9932,7 +10023,7 @@ type Closures_Cutoff struct {
 
 func (x *Closures_Cutoff) Reset() {
 	*x = Closures_Cutoff{}
-	mi := &file_chancery_proto_msgTypes[122]
+	mi := &file_chancery_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9944,7 +10035,7 @@ func (x *Closures_Cutoff) String() string {
 func (*Closures_Cutoff) ProtoMessage() {}
 
 func (x *Closures_Cutoff) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[122]
+	mi := &file_chancery_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9957,7 +10048,7 @@ func (x *Closures_Cutoff) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Closures_Cutoff.ProtoReflect.Descriptor instead.
 func (*Closures_Cutoff) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{26, 0}
+	return file_chancery_proto_rawDescGZIP(), []int{27, 0}
 }
 
 func (x *Closures_Cutoff) GetTime() *timestamppb.Timestamp {
@@ -10000,7 +10091,7 @@ type Closures_StolenRoot struct {
 
 func (x *Closures_StolenRoot) Reset() {
 	*x = Closures_StolenRoot{}
-	mi := &file_chancery_proto_msgTypes[123]
+	mi := &file_chancery_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10012,7 +10103,7 @@ func (x *Closures_StolenRoot) String() string {
 func (*Closures_StolenRoot) ProtoMessage() {}
 
 func (x *Closures_StolenRoot) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[123]
+	mi := &file_chancery_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10025,7 +10116,7 @@ func (x *Closures_StolenRoot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Closures_StolenRoot.ProtoReflect.Descriptor instead.
 func (*Closures_StolenRoot) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{26, 1}
+	return file_chancery_proto_rawDescGZIP(), []int{27, 1}
 }
 
 func (x *Closures_StolenRoot) GetKeyId() []byte {
@@ -10053,7 +10144,7 @@ type PodNames_Pod struct {
 
 func (x *PodNames_Pod) Reset() {
 	*x = PodNames_Pod{}
-	mi := &file_chancery_proto_msgTypes[124]
+	mi := &file_chancery_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10065,7 +10156,7 @@ func (x *PodNames_Pod) String() string {
 func (*PodNames_Pod) ProtoMessage() {}
 
 func (x *PodNames_Pod) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[124]
+	mi := &file_chancery_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10078,7 +10169,7 @@ func (x *PodNames_Pod) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PodNames_Pod.ProtoReflect.Descriptor instead.
 func (*PodNames_Pod) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{28, 0}
+	return file_chancery_proto_rawDescGZIP(), []int{29, 0}
 }
 
 func (x *PodNames_Pod) GetPodHash() []byte {
@@ -10112,7 +10203,7 @@ type RotationStatus_CrossCertificate struct {
 
 func (x *RotationStatus_CrossCertificate) Reset() {
 	*x = RotationStatus_CrossCertificate{}
-	mi := &file_chancery_proto_msgTypes[126]
+	mi := &file_chancery_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10124,7 +10215,7 @@ func (x *RotationStatus_CrossCertificate) String() string {
 func (*RotationStatus_CrossCertificate) ProtoMessage() {}
 
 func (x *RotationStatus_CrossCertificate) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[126]
+	mi := &file_chancery_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10137,7 +10228,7 @@ func (x *RotationStatus_CrossCertificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotationStatus_CrossCertificate.ProtoReflect.Descriptor instead.
 func (*RotationStatus_CrossCertificate) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{58, 0}
+	return file_chancery_proto_rawDescGZIP(), []int{59, 0}
 }
 
 func (x *RotationStatus_CrossCertificate) GetSigner() string {
@@ -10183,7 +10274,7 @@ type RotationStatus_Undo struct {
 
 func (x *RotationStatus_Undo) Reset() {
 	*x = RotationStatus_Undo{}
-	mi := &file_chancery_proto_msgTypes[127]
+	mi := &file_chancery_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10195,7 +10286,7 @@ func (x *RotationStatus_Undo) String() string {
 func (*RotationStatus_Undo) ProtoMessage() {}
 
 func (x *RotationStatus_Undo) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[127]
+	mi := &file_chancery_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10208,7 +10299,7 @@ func (x *RotationStatus_Undo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotationStatus_Undo.ProtoReflect.Descriptor instead.
 func (*RotationStatus_Undo) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{58, 1}
+	return file_chancery_proto_rawDescGZIP(), []int{59, 1}
 }
 
 func (x *RotationStatus_Undo) GetRotation() string {
@@ -10269,7 +10360,7 @@ type GetStatusResponse_Policies struct {
 
 func (x *GetStatusResponse_Policies) Reset() {
 	*x = GetStatusResponse_Policies{}
-	mi := &file_chancery_proto_msgTypes[128]
+	mi := &file_chancery_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10281,7 +10372,7 @@ func (x *GetStatusResponse_Policies) String() string {
 func (*GetStatusResponse_Policies) ProtoMessage() {}
 
 func (x *GetStatusResponse_Policies) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[128]
+	mi := &file_chancery_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10294,7 +10385,7 @@ func (x *GetStatusResponse_Policies) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Policies.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Policies) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{97, 0}
+	return file_chancery_proto_rawDescGZIP(), []int{98, 0}
 }
 
 func (x *GetStatusResponse_Policies) GetError() string {
@@ -10411,7 +10502,7 @@ type GetStatusResponse_Federated struct {
 
 func (x *GetStatusResponse_Federated) Reset() {
 	*x = GetStatusResponse_Federated{}
-	mi := &file_chancery_proto_msgTypes[129]
+	mi := &file_chancery_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10423,7 +10514,7 @@ func (x *GetStatusResponse_Federated) String() string {
 func (*GetStatusResponse_Federated) ProtoMessage() {}
 
 func (x *GetStatusResponse_Federated) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[129]
+	mi := &file_chancery_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10436,7 +10527,7 @@ func (x *GetStatusResponse_Federated) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Federated.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Federated) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{97, 1}
+	return file_chancery_proto_rawDescGZIP(), []int{98, 1}
 }
 
 func (x *GetStatusResponse_Federated) GetTrustDomain() string {
@@ -10482,7 +10573,7 @@ type GetStatusResponse_BundleEndpoint struct {
 
 func (x *GetStatusResponse_BundleEndpoint) Reset() {
 	*x = GetStatusResponse_BundleEndpoint{}
-	mi := &file_chancery_proto_msgTypes[130]
+	mi := &file_chancery_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10494,7 +10585,7 @@ func (x *GetStatusResponse_BundleEndpoint) String() string {
 func (*GetStatusResponse_BundleEndpoint) ProtoMessage() {}
 
 func (x *GetStatusResponse_BundleEndpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[130]
+	mi := &file_chancery_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10507,7 +10598,7 @@ func (x *GetStatusResponse_BundleEndpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_BundleEndpoint.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_BundleEndpoint) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{97, 2}
+	return file_chancery_proto_rawDescGZIP(), []int{98, 2}
 }
 
 func (x *GetStatusResponse_BundleEndpoint) GetListen() string {
@@ -10553,7 +10644,7 @@ type GetStatusResponse_Document struct {
 
 func (x *GetStatusResponse_Document) Reset() {
 	*x = GetStatusResponse_Document{}
-	mi := &file_chancery_proto_msgTypes[131]
+	mi := &file_chancery_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10565,7 +10656,7 @@ func (x *GetStatusResponse_Document) String() string {
 func (*GetStatusResponse_Document) ProtoMessage() {}
 
 func (x *GetStatusResponse_Document) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[131]
+	mi := &file_chancery_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10578,7 +10669,7 @@ func (x *GetStatusResponse_Document) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Document.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Document) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{97, 3}
+	return file_chancery_proto_rawDescGZIP(), []int{98, 3}
 }
 
 func (x *GetStatusResponse_Document) GetVersion() uint64 {
@@ -10643,7 +10734,7 @@ type GetStatusResponse_Log struct {
 
 func (x *GetStatusResponse_Log) Reset() {
 	*x = GetStatusResponse_Log{}
-	mi := &file_chancery_proto_msgTypes[132]
+	mi := &file_chancery_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10655,7 +10746,7 @@ func (x *GetStatusResponse_Log) String() string {
 func (*GetStatusResponse_Log) ProtoMessage() {}
 
 func (x *GetStatusResponse_Log) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[132]
+	mi := &file_chancery_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10668,7 +10759,7 @@ func (x *GetStatusResponse_Log) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Log.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Log) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{97, 4}
+	return file_chancery_proto_rawDescGZIP(), []int{98, 4}
 }
 
 func (x *GetStatusResponse_Log) GetId() uint32 {
@@ -10713,7 +10804,7 @@ type GetStatusResponse_Store struct {
 
 func (x *GetStatusResponse_Store) Reset() {
 	*x = GetStatusResponse_Store{}
-	mi := &file_chancery_proto_msgTypes[133]
+	mi := &file_chancery_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10725,7 +10816,7 @@ func (x *GetStatusResponse_Store) String() string {
 func (*GetStatusResponse_Store) ProtoMessage() {}
 
 func (x *GetStatusResponse_Store) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[133]
+	mi := &file_chancery_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10738,7 +10829,7 @@ func (x *GetStatusResponse_Store) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Store.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Store) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{97, 5}
+	return file_chancery_proto_rawDescGZIP(), []int{98, 5}
 }
 
 func (x *GetStatusResponse_Store) GetKind() string {
@@ -10829,7 +10920,7 @@ type GetStatusResponse_Certificate struct {
 
 func (x *GetStatusResponse_Certificate) Reset() {
 	*x = GetStatusResponse_Certificate{}
-	mi := &file_chancery_proto_msgTypes[134]
+	mi := &file_chancery_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10841,7 +10932,7 @@ func (x *GetStatusResponse_Certificate) String() string {
 func (*GetStatusResponse_Certificate) ProtoMessage() {}
 
 func (x *GetStatusResponse_Certificate) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[134]
+	mi := &file_chancery_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10854,7 +10945,7 @@ func (x *GetStatusResponse_Certificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Certificate.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Certificate) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{97, 6}
+	return file_chancery_proto_rawDescGZIP(), []int{98, 6}
 }
 
 func (x *GetStatusResponse_Certificate) GetKind() string {
@@ -10913,7 +11004,7 @@ type GetStatusResponse_Key struct {
 
 func (x *GetStatusResponse_Key) Reset() {
 	*x = GetStatusResponse_Key{}
-	mi := &file_chancery_proto_msgTypes[135]
+	mi := &file_chancery_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10925,7 +11016,7 @@ func (x *GetStatusResponse_Key) String() string {
 func (*GetStatusResponse_Key) ProtoMessage() {}
 
 func (x *GetStatusResponse_Key) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[135]
+	mi := &file_chancery_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10938,7 +11029,7 @@ func (x *GetStatusResponse_Key) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Key.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Key) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{97, 7}
+	return file_chancery_proto_rawDescGZIP(), []int{98, 7}
 }
 
 func (x *GetStatusResponse_Key) GetName() string {
@@ -11000,7 +11091,7 @@ type GetStatusResponse_Outcome struct {
 
 func (x *GetStatusResponse_Outcome) Reset() {
 	*x = GetStatusResponse_Outcome{}
-	mi := &file_chancery_proto_msgTypes[136]
+	mi := &file_chancery_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11012,7 +11103,7 @@ func (x *GetStatusResponse_Outcome) String() string {
 func (*GetStatusResponse_Outcome) ProtoMessage() {}
 
 func (x *GetStatusResponse_Outcome) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[136]
+	mi := &file_chancery_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11025,7 +11116,7 @@ func (x *GetStatusResponse_Outcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Outcome.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Outcome) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{97, 8}
+	return file_chancery_proto_rawDescGZIP(), []int{98, 8}
 }
 
 func (x *GetStatusResponse_Outcome) GetOutcome() string {
@@ -11079,7 +11170,7 @@ type GetStatusResponse_Disk struct {
 
 func (x *GetStatusResponse_Disk) Reset() {
 	*x = GetStatusResponse_Disk{}
-	mi := &file_chancery_proto_msgTypes[137]
+	mi := &file_chancery_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11091,7 +11182,7 @@ func (x *GetStatusResponse_Disk) String() string {
 func (*GetStatusResponse_Disk) ProtoMessage() {}
 
 func (x *GetStatusResponse_Disk) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[137]
+	mi := &file_chancery_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11104,7 +11195,7 @@ func (x *GetStatusResponse_Disk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Disk.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Disk) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{97, 9}
+	return file_chancery_proto_rawDescGZIP(), []int{98, 9}
 }
 
 func (x *GetStatusResponse_Disk) GetPath() string {
@@ -11172,7 +11263,7 @@ type GetStatusResponse_AuditLog struct {
 
 func (x *GetStatusResponse_AuditLog) Reset() {
 	*x = GetStatusResponse_AuditLog{}
-	mi := &file_chancery_proto_msgTypes[138]
+	mi := &file_chancery_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11184,7 +11275,7 @@ func (x *GetStatusResponse_AuditLog) String() string {
 func (*GetStatusResponse_AuditLog) ProtoMessage() {}
 
 func (x *GetStatusResponse_AuditLog) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[138]
+	mi := &file_chancery_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11197,7 +11288,7 @@ func (x *GetStatusResponse_AuditLog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_AuditLog.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_AuditLog) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{97, 10}
+	return file_chancery_proto_rawDescGZIP(), []int{98, 10}
 }
 
 func (x *GetStatusResponse_AuditLog) GetPath() string {
@@ -11251,7 +11342,7 @@ type GetStatusResponse_IssuanceLog struct {
 
 func (x *GetStatusResponse_IssuanceLog) Reset() {
 	*x = GetStatusResponse_IssuanceLog{}
-	mi := &file_chancery_proto_msgTypes[139]
+	mi := &file_chancery_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11263,7 +11354,7 @@ func (x *GetStatusResponse_IssuanceLog) String() string {
 func (*GetStatusResponse_IssuanceLog) ProtoMessage() {}
 
 func (x *GetStatusResponse_IssuanceLog) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[139]
+	mi := &file_chancery_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11276,7 +11367,7 @@ func (x *GetStatusResponse_IssuanceLog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_IssuanceLog.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_IssuanceLog) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{97, 11}
+	return file_chancery_proto_rawDescGZIP(), []int{98, 11}
 }
 
 func (x *GetStatusResponse_IssuanceLog) GetDir() string {
@@ -11360,7 +11451,7 @@ type GetStatusResponse_Crls struct {
 
 func (x *GetStatusResponse_Crls) Reset() {
 	*x = GetStatusResponse_Crls{}
-	mi := &file_chancery_proto_msgTypes[140]
+	mi := &file_chancery_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11372,7 +11463,7 @@ func (x *GetStatusResponse_Crls) String() string {
 func (*GetStatusResponse_Crls) ProtoMessage() {}
 
 func (x *GetStatusResponse_Crls) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[140]
+	mi := &file_chancery_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11385,7 +11476,7 @@ func (x *GetStatusResponse_Crls) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Crls.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Crls) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{97, 12}
+	return file_chancery_proto_rawDescGZIP(), []int{98, 12}
 }
 
 func (x *GetStatusResponse_Crls) GetOff() []string {
@@ -11482,7 +11573,7 @@ type GetStatusResponse_Cluster struct {
 
 func (x *GetStatusResponse_Cluster) Reset() {
 	*x = GetStatusResponse_Cluster{}
-	mi := &file_chancery_proto_msgTypes[141]
+	mi := &file_chancery_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11494,7 +11585,7 @@ func (x *GetStatusResponse_Cluster) String() string {
 func (*GetStatusResponse_Cluster) ProtoMessage() {}
 
 func (x *GetStatusResponse_Cluster) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[141]
+	mi := &file_chancery_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11507,7 +11598,7 @@ func (x *GetStatusResponse_Cluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Cluster.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Cluster) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{97, 13}
+	return file_chancery_proto_rawDescGZIP(), []int{98, 13}
 }
 
 func (x *GetStatusResponse_Cluster) GetName() string {
@@ -11559,7 +11650,7 @@ type GetStatusResponse_Problem struct {
 
 func (x *GetStatusResponse_Problem) Reset() {
 	*x = GetStatusResponse_Problem{}
-	mi := &file_chancery_proto_msgTypes[142]
+	mi := &file_chancery_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11571,7 +11662,7 @@ func (x *GetStatusResponse_Problem) String() string {
 func (*GetStatusResponse_Problem) ProtoMessage() {}
 
 func (x *GetStatusResponse_Problem) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[142]
+	mi := &file_chancery_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11584,7 +11675,7 @@ func (x *GetStatusResponse_Problem) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Problem.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Problem) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{97, 14}
+	return file_chancery_proto_rawDescGZIP(), []int{98, 14}
 }
 
 func (x *GetStatusResponse_Problem) GetId() string {
@@ -11645,7 +11736,7 @@ type WorkloadCohorts_Cohort struct {
 
 func (x *WorkloadCohorts_Cohort) Reset() {
 	*x = WorkloadCohorts_Cohort{}
-	mi := &file_chancery_proto_msgTypes[143]
+	mi := &file_chancery_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11657,7 +11748,7 @@ func (x *WorkloadCohorts_Cohort) String() string {
 func (*WorkloadCohorts_Cohort) ProtoMessage() {}
 
 func (x *WorkloadCohorts_Cohort) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[143]
+	mi := &file_chancery_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11670,7 +11761,7 @@ func (x *WorkloadCohorts_Cohort) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkloadCohorts_Cohort.ProtoReflect.Descriptor instead.
 func (*WorkloadCohorts_Cohort) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{112, 0}
+	return file_chancery_proto_rawDescGZIP(), []int{113, 0}
 }
 
 func (x *WorkloadCohorts_Cohort) GetCluster() string {
@@ -11858,7 +11949,7 @@ const file_chancery_proto_rawDesc = "" +
 	"\bNodePods\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12(\n" +
 	"\x04pods\x18\x02 \x03(\v2\x14.chancery.v1.NodePodR\x04pods\x12\x14\n" +
-	"\x05error\x18\x03 \x01(\tR\x05error\"\xfb\x02\n" +
+	"\x05error\x18\x03 \x01(\tR\x05error\"\xab\x03\n" +
 	"\aNodePod\x12\x10\n" +
 	"\x03uid\x18\x01 \x01(\tR\x03uid\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x12\n" +
@@ -11868,10 +11959,17 @@ const file_chancery_proto_rawDesc = "" +
 	"\x05probe\x18\x06 \x01(\tR\x05probe\x12\x0e\n" +
 	"\x02ip\x18\a \x01(\tR\x02ip\x12$\n" +
 	"\x0ekeys_in_memory\x18\b \x01(\tR\fkeysInMemory\x12B\n" +
-	"\rregistrations\x18\x0f \x03(\v2\x1c.chancery.v1.PodRegistrationR\rregistrations\x1a9\n" +
+	"\rregistrations\x18\x0f \x03(\v2\x1c.chancery.v1.PodRegistrationR\rregistrations\x12.\n" +
+	"\x06signal\x18\x10 \x01(\v2\x16.chancery.v1.PodSignalR\x06signal\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"U\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x90\x01\n" +
+	"\tPodSignal\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1c\n" +
+	"\tcontainer\x18\x02 \x01(\tR\tcontainer\x12!\n" +
+	"\fcontainer_id\x18\x03 \x01(\tR\vcontainerId\x12\x18\n" +
+	"\avolumes\x18\x04 \x03(\tR\avolumes\x12\x14\n" +
+	"\x05ready\x18\x05 \x01(\bR\x05ready\"U\n" +
 	"\x0fPodRegistration\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x12\n" +
 	"\x04hint\x18\x02 \x01(\tR\x04hint\x12\x1a\n" +
@@ -12746,7 +12844,7 @@ func file_chancery_proto_rawDescGZIP() []byte {
 	return file_chancery_proto_rawDescData
 }
 
-var file_chancery_proto_msgTypes = make([]protoimpl.MessageInfo, 145)
+var file_chancery_proto_msgTypes = make([]protoimpl.MessageInfo, 146)
 var file_chancery_proto_goTypes = []any{
 	(*GetBundleRequest)(nil),                 // 0: chancery.v1.GetBundleRequest
 	(*SignedBundle)(nil),                     // 1: chancery.v1.SignedBundle
@@ -12766,140 +12864,141 @@ var file_chancery_proto_goTypes = []any{
 	(*AgentAnswer)(nil),                      // 15: chancery.v1.AgentAnswer
 	(*NodePods)(nil),                         // 16: chancery.v1.NodePods
 	(*NodePod)(nil),                          // 17: chancery.v1.NodePod
-	(*PodRegistration)(nil),                  // 18: chancery.v1.PodRegistration
-	(*PolicyWorkload)(nil),                   // 19: chancery.v1.PolicyWorkload
-	(*PolicyReading)(nil),                    // 20: chancery.v1.PolicyReading
-	(*PolicyRejection)(nil),                  // 21: chancery.v1.PolicyRejection
-	(*PolicySet)(nil),                        // 22: chancery.v1.PolicySet
-	(*DocumentMark)(nil),                     // 23: chancery.v1.DocumentMark
-	(*ServedSvid)(nil),                       // 24: chancery.v1.ServedSvid
-	(*SyncUpdate)(nil),                       // 25: chancery.v1.SyncUpdate
-	(*Closures)(nil),                         // 26: chancery.v1.Closures
-	(*ShorterCRLs)(nil),                      // 27: chancery.v1.ShorterCRLs
-	(*PodNames)(nil),                         // 28: chancery.v1.PodNames
-	(*MeshInterest)(nil),                     // 29: chancery.v1.MeshInterest
-	(*MeshChange)(nil),                       // 30: chancery.v1.MeshChange
-	(*GetExternalServicesRequest)(nil),       // 31: chancery.v1.GetExternalServicesRequest
-	(*GetExternalServicesResponse)(nil),      // 32: chancery.v1.GetExternalServicesResponse
-	(*ExplainRouteRequest)(nil),              // 33: chancery.v1.ExplainRouteRequest
-	(*ExplainRouteResponse)(nil),             // 34: chancery.v1.ExplainRouteResponse
-	(*RouteHop)(nil),                         // 35: chancery.v1.RouteHop
-	(*GetMeshStatusRequest)(nil),             // 36: chancery.v1.GetMeshStatusRequest
-	(*GetMeshStatusResponse)(nil),            // 37: chancery.v1.GetMeshStatusResponse
-	(*GlobalCluster)(nil),                    // 38: chancery.v1.GlobalCluster
-	(*GlobalService)(nil),                    // 39: chancery.v1.GlobalService
-	(*InvalidMeshObject)(nil),                // 40: chancery.v1.InvalidMeshObject
-	(*IssueRequest)(nil),                     // 41: chancery.v1.IssueRequest
-	(*CertificateRequest)(nil),               // 42: chancery.v1.CertificateRequest
-	(*IssueResponse)(nil),                    // 43: chancery.v1.IssueResponse
-	(*Result)(nil),                           // 44: chancery.v1.Result
-	(*Refusal)(nil),                          // 45: chancery.v1.Refusal
-	(*Certificate)(nil),                      // 46: chancery.v1.Certificate
-	(*Bundle)(nil),                           // 47: chancery.v1.Bundle
-	(*DomainRoots)(nil),                      // 48: chancery.v1.DomainRoots
-	(*Federation)(nil),                       // 49: chancery.v1.Federation
-	(*ForeignBundle)(nil),                    // 50: chancery.v1.ForeignBundle
-	(*SignedFederation)(nil),                 // 51: chancery.v1.SignedFederation
-	(*ServiceIdentities)(nil),                // 52: chancery.v1.ServiceIdentities
-	(*StartRotationRequest)(nil),             // 53: chancery.v1.StartRotationRequest
-	(*PlanRotationResponse)(nil),             // 54: chancery.v1.PlanRotationResponse
-	(*PlannedPhase)(nil),                     // 55: chancery.v1.PlannedPhase
-	(*GetRotationRequest)(nil),               // 56: chancery.v1.GetRotationRequest
-	(*ChangeRotationRequest)(nil),            // 57: chancery.v1.ChangeRotationRequest
-	(*RotationStatus)(nil),                   // 58: chancery.v1.RotationStatus
-	(*FormerUse)(nil),                        // 59: chancery.v1.FormerUse
-	(*Rotation)(nil),                         // 60: chancery.v1.Rotation
-	(*Gate)(nil),                             // 61: chancery.v1.Gate
-	(*RotationWait)(nil),                     // 62: chancery.v1.RotationWait
-	(*RotationProspect)(nil),                 // 63: chancery.v1.RotationProspect
-	(*RotationOverride)(nil),                 // 64: chancery.v1.RotationOverride
-	(*ListReplicasRequest)(nil),              // 65: chancery.v1.ListReplicasRequest
-	(*ListReplicasResponse)(nil),             // 66: chancery.v1.ListReplicasResponse
-	(*Replica)(nil),                          // 67: chancery.v1.Replica
-	(*ForgetReplicaRequest)(nil),             // 68: chancery.v1.ForgetReplicaRequest
-	(*ForgetReplicaResponse)(nil),            // 69: chancery.v1.ForgetReplicaResponse
-	(*ResealStateRequest)(nil),               // 70: chancery.v1.ResealStateRequest
-	(*ResealStateResponse)(nil),              // 71: chancery.v1.ResealStateResponse
-	(*ExportStateRequest)(nil),               // 72: chancery.v1.ExportStateRequest
-	(*ExportStateResponse)(nil),              // 73: chancery.v1.ExportStateResponse
-	(*Predicate)(nil),                        // 74: chancery.v1.Predicate
-	(*RevokeRequest)(nil),                    // 75: chancery.v1.RevokeRequest
-	(*RevokeResponse)(nil),                   // 76: chancery.v1.RevokeResponse
-	(*PublishedCRLs)(nil),                    // 77: chancery.v1.PublishedCRLs
-	(*RevokedCertificate)(nil),               // 78: chancery.v1.RevokedCertificate
-	(*RestoreRequest)(nil),                   // 79: chancery.v1.RestoreRequest
-	(*RestoreResponse)(nil),                  // 80: chancery.v1.RestoreResponse
-	(*ListRevocationsRequest)(nil),           // 81: chancery.v1.ListRevocationsRequest
-	(*ListRevocationsResponse)(nil),          // 82: chancery.v1.ListRevocationsResponse
-	(*Revocation)(nil),                       // 83: chancery.v1.Revocation
-	(*ListServedRequest)(nil),                // 84: chancery.v1.ListServedRequest
-	(*ListServedResponse)(nil),               // 85: chancery.v1.ListServedResponse
-	(*ServedByAgent)(nil),                    // 86: chancery.v1.ServedByAgent
-	(*RequestIssuerRequest)(nil),             // 87: chancery.v1.RequestIssuerRequest
-	(*RequestIssuerResponse)(nil),            // 88: chancery.v1.RequestIssuerResponse
-	(*ImportIssuerRequest)(nil),              // 89: chancery.v1.ImportIssuerRequest
-	(*ImportIssuerResponse)(nil),             // 90: chancery.v1.ImportIssuerResponse
-	(*GetAuthoritiesRequest)(nil),            // 91: chancery.v1.GetAuthoritiesRequest
-	(*GetAuthoritiesResponse)(nil),           // 92: chancery.v1.GetAuthoritiesResponse
-	(*DomainAuthorities)(nil),                // 93: chancery.v1.DomainAuthorities
-	(*Authority)(nil),                        // 94: chancery.v1.Authority
-	(*Capacity)(nil),                         // 95: chancery.v1.Capacity
-	(*GetStatusRequest)(nil),                 // 96: chancery.v1.GetStatusRequest
-	(*GetStatusResponse)(nil),                // 97: chancery.v1.GetStatusResponse
-	(*ListTrustRequest)(nil),                 // 98: chancery.v1.ListTrustRequest
-	(*ListTrustResponse)(nil),                // 99: chancery.v1.ListTrustResponse
-	(*TrustedDomain)(nil),                    // 100: chancery.v1.TrustedDomain
-	(*Relationship)(nil),                     // 101: chancery.v1.Relationship
-	(*ImportTrustRequest)(nil),               // 102: chancery.v1.ImportTrustRequest
-	(*ImportTrustResponse)(nil),              // 103: chancery.v1.ImportTrustResponse
-	(*RefreshTrustRequest)(nil),              // 104: chancery.v1.RefreshTrustRequest
-	(*RefreshTrustResponse)(nil),             // 105: chancery.v1.RefreshTrustResponse
-	(*ShowNamingRequest)(nil),                // 106: chancery.v1.ShowNamingRequest
-	(*ShowNamingResponse)(nil),               // 107: chancery.v1.ShowNamingResponse
-	(*NamedService)(nil),                     // 108: chancery.v1.NamedService
-	(*NamedIdentity)(nil),                    // 109: chancery.v1.NamedIdentity
-	(*ListPoliciesRequest)(nil),              // 110: chancery.v1.ListPoliciesRequest
-	(*ListPoliciesResponse)(nil),             // 111: chancery.v1.ListPoliciesResponse
-	(*WorkloadCohorts)(nil),                  // 112: chancery.v1.WorkloadCohorts
-	(*PolicyStatus)(nil),                     // 113: chancery.v1.PolicyStatus
-	(*ExportPoliciesRequest)(nil),            // 114: chancery.v1.ExportPoliciesRequest
-	(*WorkloadQuery)(nil),                    // 115: chancery.v1.WorkloadQuery
-	(*WorkloadSummary)(nil),                  // 116: chancery.v1.WorkloadSummary
-	(*WorkloadCoverage)(nil),                 // 117: chancery.v1.WorkloadCoverage
-	(*ExportPoliciesResponse)(nil),           // 118: chancery.v1.ExportPoliciesResponse
-	nil,                                      // 119: chancery.v1.MountedVolumes.PodsEntry
-	nil,                                      // 120: chancery.v1.NodePod.LabelsEntry
-	nil,                                      // 121: chancery.v1.PolicyWorkload.LabelsEntry
-	(*Closures_Cutoff)(nil),                  // 122: chancery.v1.Closures.Cutoff
-	(*Closures_StolenRoot)(nil),              // 123: chancery.v1.Closures.StolenRoot
-	(*PodNames_Pod)(nil),                     // 124: chancery.v1.PodNames.Pod
-	nil,                                      // 125: chancery.v1.GlobalService.RemoteEndpointsEntry
-	(*RotationStatus_CrossCertificate)(nil),  // 126: chancery.v1.RotationStatus.CrossCertificate
-	(*RotationStatus_Undo)(nil),              // 127: chancery.v1.RotationStatus.Undo
-	(*GetStatusResponse_Policies)(nil),       // 128: chancery.v1.GetStatusResponse.Policies
-	(*GetStatusResponse_Federated)(nil),      // 129: chancery.v1.GetStatusResponse.Federated
-	(*GetStatusResponse_BundleEndpoint)(nil), // 130: chancery.v1.GetStatusResponse.BundleEndpoint
-	(*GetStatusResponse_Document)(nil),       // 131: chancery.v1.GetStatusResponse.Document
-	(*GetStatusResponse_Log)(nil),            // 132: chancery.v1.GetStatusResponse.Log
-	(*GetStatusResponse_Store)(nil),          // 133: chancery.v1.GetStatusResponse.Store
-	(*GetStatusResponse_Certificate)(nil),    // 134: chancery.v1.GetStatusResponse.Certificate
-	(*GetStatusResponse_Key)(nil),            // 135: chancery.v1.GetStatusResponse.Key
-	(*GetStatusResponse_Outcome)(nil),        // 136: chancery.v1.GetStatusResponse.Outcome
-	(*GetStatusResponse_Disk)(nil),           // 137: chancery.v1.GetStatusResponse.Disk
-	(*GetStatusResponse_AuditLog)(nil),       // 138: chancery.v1.GetStatusResponse.AuditLog
-	(*GetStatusResponse_IssuanceLog)(nil),    // 139: chancery.v1.GetStatusResponse.IssuanceLog
-	(*GetStatusResponse_Crls)(nil),           // 140: chancery.v1.GetStatusResponse.Crls
-	(*GetStatusResponse_Cluster)(nil),        // 141: chancery.v1.GetStatusResponse.Cluster
-	(*GetStatusResponse_Problem)(nil),        // 142: chancery.v1.GetStatusResponse.Problem
-	(*WorkloadCohorts_Cohort)(nil),           // 143: chancery.v1.WorkloadCohorts.Cohort
-	nil,                                      // 144: chancery.v1.WorkloadSummary.UnenforcedEntry
-	(*timestamppb.Timestamp)(nil),            // 145: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),              // 146: google.protobuf.Duration
-	(*MachineRegistrations)(nil),             // 147: chancery.v1.MachineRegistrations
-	(*SignedJWTBundles)(nil),                 // 148: chancery.v1.SignedJWTBundles
+	(*PodSignal)(nil),                        // 18: chancery.v1.PodSignal
+	(*PodRegistration)(nil),                  // 19: chancery.v1.PodRegistration
+	(*PolicyWorkload)(nil),                   // 20: chancery.v1.PolicyWorkload
+	(*PolicyReading)(nil),                    // 21: chancery.v1.PolicyReading
+	(*PolicyRejection)(nil),                  // 22: chancery.v1.PolicyRejection
+	(*PolicySet)(nil),                        // 23: chancery.v1.PolicySet
+	(*DocumentMark)(nil),                     // 24: chancery.v1.DocumentMark
+	(*ServedSvid)(nil),                       // 25: chancery.v1.ServedSvid
+	(*SyncUpdate)(nil),                       // 26: chancery.v1.SyncUpdate
+	(*Closures)(nil),                         // 27: chancery.v1.Closures
+	(*ShorterCRLs)(nil),                      // 28: chancery.v1.ShorterCRLs
+	(*PodNames)(nil),                         // 29: chancery.v1.PodNames
+	(*MeshInterest)(nil),                     // 30: chancery.v1.MeshInterest
+	(*MeshChange)(nil),                       // 31: chancery.v1.MeshChange
+	(*GetExternalServicesRequest)(nil),       // 32: chancery.v1.GetExternalServicesRequest
+	(*GetExternalServicesResponse)(nil),      // 33: chancery.v1.GetExternalServicesResponse
+	(*ExplainRouteRequest)(nil),              // 34: chancery.v1.ExplainRouteRequest
+	(*ExplainRouteResponse)(nil),             // 35: chancery.v1.ExplainRouteResponse
+	(*RouteHop)(nil),                         // 36: chancery.v1.RouteHop
+	(*GetMeshStatusRequest)(nil),             // 37: chancery.v1.GetMeshStatusRequest
+	(*GetMeshStatusResponse)(nil),            // 38: chancery.v1.GetMeshStatusResponse
+	(*GlobalCluster)(nil),                    // 39: chancery.v1.GlobalCluster
+	(*GlobalService)(nil),                    // 40: chancery.v1.GlobalService
+	(*InvalidMeshObject)(nil),                // 41: chancery.v1.InvalidMeshObject
+	(*IssueRequest)(nil),                     // 42: chancery.v1.IssueRequest
+	(*CertificateRequest)(nil),               // 43: chancery.v1.CertificateRequest
+	(*IssueResponse)(nil),                    // 44: chancery.v1.IssueResponse
+	(*Result)(nil),                           // 45: chancery.v1.Result
+	(*Refusal)(nil),                          // 46: chancery.v1.Refusal
+	(*Certificate)(nil),                      // 47: chancery.v1.Certificate
+	(*Bundle)(nil),                           // 48: chancery.v1.Bundle
+	(*DomainRoots)(nil),                      // 49: chancery.v1.DomainRoots
+	(*Federation)(nil),                       // 50: chancery.v1.Federation
+	(*ForeignBundle)(nil),                    // 51: chancery.v1.ForeignBundle
+	(*SignedFederation)(nil),                 // 52: chancery.v1.SignedFederation
+	(*ServiceIdentities)(nil),                // 53: chancery.v1.ServiceIdentities
+	(*StartRotationRequest)(nil),             // 54: chancery.v1.StartRotationRequest
+	(*PlanRotationResponse)(nil),             // 55: chancery.v1.PlanRotationResponse
+	(*PlannedPhase)(nil),                     // 56: chancery.v1.PlannedPhase
+	(*GetRotationRequest)(nil),               // 57: chancery.v1.GetRotationRequest
+	(*ChangeRotationRequest)(nil),            // 58: chancery.v1.ChangeRotationRequest
+	(*RotationStatus)(nil),                   // 59: chancery.v1.RotationStatus
+	(*FormerUse)(nil),                        // 60: chancery.v1.FormerUse
+	(*Rotation)(nil),                         // 61: chancery.v1.Rotation
+	(*Gate)(nil),                             // 62: chancery.v1.Gate
+	(*RotationWait)(nil),                     // 63: chancery.v1.RotationWait
+	(*RotationProspect)(nil),                 // 64: chancery.v1.RotationProspect
+	(*RotationOverride)(nil),                 // 65: chancery.v1.RotationOverride
+	(*ListReplicasRequest)(nil),              // 66: chancery.v1.ListReplicasRequest
+	(*ListReplicasResponse)(nil),             // 67: chancery.v1.ListReplicasResponse
+	(*Replica)(nil),                          // 68: chancery.v1.Replica
+	(*ForgetReplicaRequest)(nil),             // 69: chancery.v1.ForgetReplicaRequest
+	(*ForgetReplicaResponse)(nil),            // 70: chancery.v1.ForgetReplicaResponse
+	(*ResealStateRequest)(nil),               // 71: chancery.v1.ResealStateRequest
+	(*ResealStateResponse)(nil),              // 72: chancery.v1.ResealStateResponse
+	(*ExportStateRequest)(nil),               // 73: chancery.v1.ExportStateRequest
+	(*ExportStateResponse)(nil),              // 74: chancery.v1.ExportStateResponse
+	(*Predicate)(nil),                        // 75: chancery.v1.Predicate
+	(*RevokeRequest)(nil),                    // 76: chancery.v1.RevokeRequest
+	(*RevokeResponse)(nil),                   // 77: chancery.v1.RevokeResponse
+	(*PublishedCRLs)(nil),                    // 78: chancery.v1.PublishedCRLs
+	(*RevokedCertificate)(nil),               // 79: chancery.v1.RevokedCertificate
+	(*RestoreRequest)(nil),                   // 80: chancery.v1.RestoreRequest
+	(*RestoreResponse)(nil),                  // 81: chancery.v1.RestoreResponse
+	(*ListRevocationsRequest)(nil),           // 82: chancery.v1.ListRevocationsRequest
+	(*ListRevocationsResponse)(nil),          // 83: chancery.v1.ListRevocationsResponse
+	(*Revocation)(nil),                       // 84: chancery.v1.Revocation
+	(*ListServedRequest)(nil),                // 85: chancery.v1.ListServedRequest
+	(*ListServedResponse)(nil),               // 86: chancery.v1.ListServedResponse
+	(*ServedByAgent)(nil),                    // 87: chancery.v1.ServedByAgent
+	(*RequestIssuerRequest)(nil),             // 88: chancery.v1.RequestIssuerRequest
+	(*RequestIssuerResponse)(nil),            // 89: chancery.v1.RequestIssuerResponse
+	(*ImportIssuerRequest)(nil),              // 90: chancery.v1.ImportIssuerRequest
+	(*ImportIssuerResponse)(nil),             // 91: chancery.v1.ImportIssuerResponse
+	(*GetAuthoritiesRequest)(nil),            // 92: chancery.v1.GetAuthoritiesRequest
+	(*GetAuthoritiesResponse)(nil),           // 93: chancery.v1.GetAuthoritiesResponse
+	(*DomainAuthorities)(nil),                // 94: chancery.v1.DomainAuthorities
+	(*Authority)(nil),                        // 95: chancery.v1.Authority
+	(*Capacity)(nil),                         // 96: chancery.v1.Capacity
+	(*GetStatusRequest)(nil),                 // 97: chancery.v1.GetStatusRequest
+	(*GetStatusResponse)(nil),                // 98: chancery.v1.GetStatusResponse
+	(*ListTrustRequest)(nil),                 // 99: chancery.v1.ListTrustRequest
+	(*ListTrustResponse)(nil),                // 100: chancery.v1.ListTrustResponse
+	(*TrustedDomain)(nil),                    // 101: chancery.v1.TrustedDomain
+	(*Relationship)(nil),                     // 102: chancery.v1.Relationship
+	(*ImportTrustRequest)(nil),               // 103: chancery.v1.ImportTrustRequest
+	(*ImportTrustResponse)(nil),              // 104: chancery.v1.ImportTrustResponse
+	(*RefreshTrustRequest)(nil),              // 105: chancery.v1.RefreshTrustRequest
+	(*RefreshTrustResponse)(nil),             // 106: chancery.v1.RefreshTrustResponse
+	(*ShowNamingRequest)(nil),                // 107: chancery.v1.ShowNamingRequest
+	(*ShowNamingResponse)(nil),               // 108: chancery.v1.ShowNamingResponse
+	(*NamedService)(nil),                     // 109: chancery.v1.NamedService
+	(*NamedIdentity)(nil),                    // 110: chancery.v1.NamedIdentity
+	(*ListPoliciesRequest)(nil),              // 111: chancery.v1.ListPoliciesRequest
+	(*ListPoliciesResponse)(nil),             // 112: chancery.v1.ListPoliciesResponse
+	(*WorkloadCohorts)(nil),                  // 113: chancery.v1.WorkloadCohorts
+	(*PolicyStatus)(nil),                     // 114: chancery.v1.PolicyStatus
+	(*ExportPoliciesRequest)(nil),            // 115: chancery.v1.ExportPoliciesRequest
+	(*WorkloadQuery)(nil),                    // 116: chancery.v1.WorkloadQuery
+	(*WorkloadSummary)(nil),                  // 117: chancery.v1.WorkloadSummary
+	(*WorkloadCoverage)(nil),                 // 118: chancery.v1.WorkloadCoverage
+	(*ExportPoliciesResponse)(nil),           // 119: chancery.v1.ExportPoliciesResponse
+	nil,                                      // 120: chancery.v1.MountedVolumes.PodsEntry
+	nil,                                      // 121: chancery.v1.NodePod.LabelsEntry
+	nil,                                      // 122: chancery.v1.PolicyWorkload.LabelsEntry
+	(*Closures_Cutoff)(nil),                  // 123: chancery.v1.Closures.Cutoff
+	(*Closures_StolenRoot)(nil),              // 124: chancery.v1.Closures.StolenRoot
+	(*PodNames_Pod)(nil),                     // 125: chancery.v1.PodNames.Pod
+	nil,                                      // 126: chancery.v1.GlobalService.RemoteEndpointsEntry
+	(*RotationStatus_CrossCertificate)(nil),  // 127: chancery.v1.RotationStatus.CrossCertificate
+	(*RotationStatus_Undo)(nil),              // 128: chancery.v1.RotationStatus.Undo
+	(*GetStatusResponse_Policies)(nil),       // 129: chancery.v1.GetStatusResponse.Policies
+	(*GetStatusResponse_Federated)(nil),      // 130: chancery.v1.GetStatusResponse.Federated
+	(*GetStatusResponse_BundleEndpoint)(nil), // 131: chancery.v1.GetStatusResponse.BundleEndpoint
+	(*GetStatusResponse_Document)(nil),       // 132: chancery.v1.GetStatusResponse.Document
+	(*GetStatusResponse_Log)(nil),            // 133: chancery.v1.GetStatusResponse.Log
+	(*GetStatusResponse_Store)(nil),          // 134: chancery.v1.GetStatusResponse.Store
+	(*GetStatusResponse_Certificate)(nil),    // 135: chancery.v1.GetStatusResponse.Certificate
+	(*GetStatusResponse_Key)(nil),            // 136: chancery.v1.GetStatusResponse.Key
+	(*GetStatusResponse_Outcome)(nil),        // 137: chancery.v1.GetStatusResponse.Outcome
+	(*GetStatusResponse_Disk)(nil),           // 138: chancery.v1.GetStatusResponse.Disk
+	(*GetStatusResponse_AuditLog)(nil),       // 139: chancery.v1.GetStatusResponse.AuditLog
+	(*GetStatusResponse_IssuanceLog)(nil),    // 140: chancery.v1.GetStatusResponse.IssuanceLog
+	(*GetStatusResponse_Crls)(nil),           // 141: chancery.v1.GetStatusResponse.Crls
+	(*GetStatusResponse_Cluster)(nil),        // 142: chancery.v1.GetStatusResponse.Cluster
+	(*GetStatusResponse_Problem)(nil),        // 143: chancery.v1.GetStatusResponse.Problem
+	(*WorkloadCohorts_Cohort)(nil),           // 144: chancery.v1.WorkloadCohorts.Cohort
+	nil,                                      // 145: chancery.v1.WorkloadSummary.UnenforcedEntry
+	(*timestamppb.Timestamp)(nil),            // 146: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),              // 147: google.protobuf.Duration
+	(*MachineRegistrations)(nil),             // 148: chancery.v1.MachineRegistrations
+	(*SignedJWTBundles)(nil),                 // 149: chancery.v1.SignedJWTBundles
 }
 var file_chancery_proto_depIdxs = []int32{
-	145, // 0: chancery.v1.ConsumersState.until:type_name -> google.protobuf.Timestamp
+	146, // 0: chancery.v1.ConsumersState.until:type_name -> google.protobuf.Timestamp
 	8,   // 1: chancery.v1.ConsumersState.held:type_name -> chancery.v1.HeldIssuer
 	10,  // 2: chancery.v1.ConsumersState.lagging:type_name -> chancery.v1.LaggingConsumer
 	7,   // 3: chancery.v1.ConsumersState.details:type_name -> chancery.v1.ReportedConsumer
@@ -12907,252 +13006,253 @@ var file_chancery_proto_depIdxs = []int32{
 	3,   // 5: chancery.v1.ConsumersState.workloads:type_name -> chancery.v1.WorkloadsState
 	5,   // 6: chancery.v1.WorkloadsState.listed:type_name -> chancery.v1.ReportedWorkload
 	4,   // 7: chancery.v1.WorkloadsState.mounted:type_name -> chancery.v1.MountedVolumes
-	119, // 8: chancery.v1.MountedVolumes.pods:type_name -> chancery.v1.MountedVolumes.PodsEntry
-	146, // 9: chancery.v1.ReportedProgram.failing_for:type_name -> google.protobuf.Duration
-	145, // 10: chancery.v1.ReportedConsumer.until:type_name -> google.protobuf.Timestamp
-	145, // 11: chancery.v1.HeldIssuer.until:type_name -> google.protobuf.Timestamp
+	120, // 8: chancery.v1.MountedVolumes.pods:type_name -> chancery.v1.MountedVolumes.PodsEntry
+	147, // 9: chancery.v1.ReportedProgram.failing_for:type_name -> google.protobuf.Duration
+	146, // 10: chancery.v1.ReportedConsumer.until:type_name -> google.protobuf.Timestamp
+	146, // 11: chancery.v1.HeldIssuer.until:type_name -> google.protobuf.Timestamp
 	9,   // 12: chancery.v1.HeldIssuer.own:type_name -> chancery.v1.OwnSVIDs
-	145, // 13: chancery.v1.OwnSVIDs.first_renewal:type_name -> google.protobuf.Timestamp
-	145, // 14: chancery.v1.OwnSVIDs.last_renewal:type_name -> google.protobuf.Timestamp
-	146, // 15: chancery.v1.OwnSVIDs.lifetime:type_name -> google.protobuf.Duration
-	146, // 16: chancery.v1.Reissue.within:type_name -> google.protobuf.Duration
-	24,  // 17: chancery.v1.SyncRequest.served:type_name -> chancery.v1.ServedSvid
-	23,  // 18: chancery.v1.SyncRequest.document_mark:type_name -> chancery.v1.DocumentMark
+	146, // 13: chancery.v1.OwnSVIDs.first_renewal:type_name -> google.protobuf.Timestamp
+	146, // 14: chancery.v1.OwnSVIDs.last_renewal:type_name -> google.protobuf.Timestamp
+	147, // 15: chancery.v1.OwnSVIDs.lifetime:type_name -> google.protobuf.Duration
+	147, // 16: chancery.v1.Reissue.within:type_name -> google.protobuf.Duration
+	25,  // 17: chancery.v1.SyncRequest.served:type_name -> chancery.v1.ServedSvid
+	24,  // 18: chancery.v1.SyncRequest.document_mark:type_name -> chancery.v1.DocumentMark
 	2,   // 19: chancery.v1.SyncRequest.consumers:type_name -> chancery.v1.ConsumersState
-	19,  // 20: chancery.v1.SyncRequest.workloads:type_name -> chancery.v1.PolicyWorkload
+	20,  // 20: chancery.v1.SyncRequest.workloads:type_name -> chancery.v1.PolicyWorkload
 	15,  // 21: chancery.v1.SyncRequest.answers:type_name -> chancery.v1.AgentAnswer
-	29,  // 22: chancery.v1.SyncRequest.mesh_interest:type_name -> chancery.v1.MeshInterest
-	95,  // 23: chancery.v1.SyncRequest.near_limits:type_name -> chancery.v1.Capacity
+	30,  // 22: chancery.v1.SyncRequest.mesh_interest:type_name -> chancery.v1.MeshInterest
+	96,  // 23: chancery.v1.SyncRequest.near_limits:type_name -> chancery.v1.Capacity
 	13,  // 24: chancery.v1.SyncRequest.findings:type_name -> chancery.v1.AgentFinding
-	145, // 25: chancery.v1.AgentFinding.hurts:type_name -> google.protobuf.Timestamp
-	145, // 26: chancery.v1.AgentFinding.attested:type_name -> google.protobuf.Timestamp
+	146, // 25: chancery.v1.AgentFinding.hurts:type_name -> google.protobuf.Timestamp
+	146, // 26: chancery.v1.AgentFinding.attested:type_name -> google.protobuf.Timestamp
 	17,  // 27: chancery.v1.NodePods.pods:type_name -> chancery.v1.NodePod
-	120, // 28: chancery.v1.NodePod.labels:type_name -> chancery.v1.NodePod.LabelsEntry
-	18,  // 29: chancery.v1.NodePod.registrations:type_name -> chancery.v1.PodRegistration
-	121, // 30: chancery.v1.PolicyWorkload.labels:type_name -> chancery.v1.PolicyWorkload.LabelsEntry
-	21,  // 31: chancery.v1.PolicyWorkload.rejections:type_name -> chancery.v1.PolicyRejection
-	20,  // 32: chancery.v1.PolicyWorkload.newer:type_name -> chancery.v1.PolicyReading
-	20,  // 33: chancery.v1.PolicySet.readings:type_name -> chancery.v1.PolicyReading
-	145, // 34: chancery.v1.ServedSvid.not_after:type_name -> google.protobuf.Timestamp
-	47,  // 35: chancery.v1.SyncUpdate.bundle:type_name -> chancery.v1.Bundle
-	23,  // 36: chancery.v1.SyncUpdate.document_mark:type_name -> chancery.v1.DocumentMark
-	1,   // 37: chancery.v1.SyncUpdate.signed_bundle:type_name -> chancery.v1.SignedBundle
-	11,  // 38: chancery.v1.SyncUpdate.reissue:type_name -> chancery.v1.Reissue
-	51,  // 39: chancery.v1.SyncUpdate.federation:type_name -> chancery.v1.SignedFederation
-	52,  // 40: chancery.v1.SyncUpdate.naming:type_name -> chancery.v1.ServiceIdentities
-	22,  // 41: chancery.v1.SyncUpdate.policies:type_name -> chancery.v1.PolicySet
-	16,  // 42: chancery.v1.SyncUpdate.node:type_name -> chancery.v1.NodePods
-	30,  // 43: chancery.v1.SyncUpdate.mesh:type_name -> chancery.v1.MeshChange
-	147, // 44: chancery.v1.SyncUpdate.registrations:type_name -> chancery.v1.MachineRegistrations
-	148, // 45: chancery.v1.SyncUpdate.jwt:type_name -> chancery.v1.SignedJWTBundles
-	14,  // 46: chancery.v1.SyncUpdate.queries:type_name -> chancery.v1.AgentQuery
-	28,  // 47: chancery.v1.SyncUpdate.pod_names:type_name -> chancery.v1.PodNames
-	27,  // 48: chancery.v1.SyncUpdate.shorter_crls:type_name -> chancery.v1.ShorterCRLs
-	26,  // 49: chancery.v1.SyncUpdate.closures:type_name -> chancery.v1.Closures
-	122, // 50: chancery.v1.Closures.cutoffs:type_name -> chancery.v1.Closures.Cutoff
-	123, // 51: chancery.v1.Closures.stolen_roots:type_name -> chancery.v1.Closures.StolenRoot
-	146, // 52: chancery.v1.Closures.backdate:type_name -> google.protobuf.Duration
-	124, // 53: chancery.v1.PodNames.pods:type_name -> chancery.v1.PodNames.Pod
-	35,  // 54: chancery.v1.ExplainRouteResponse.hops:type_name -> chancery.v1.RouteHop
-	40,  // 55: chancery.v1.GetMeshStatusResponse.invalid:type_name -> chancery.v1.InvalidMeshObject
-	38,  // 56: chancery.v1.GetMeshStatusResponse.global_clusters:type_name -> chancery.v1.GlobalCluster
-	39,  // 57: chancery.v1.GetMeshStatusResponse.global_services:type_name -> chancery.v1.GlobalService
-	125, // 58: chancery.v1.GlobalService.remote_endpoints:type_name -> chancery.v1.GlobalService.RemoteEndpointsEntry
-	42,  // 59: chancery.v1.IssueRequest.requests:type_name -> chancery.v1.CertificateRequest
-	146, // 60: chancery.v1.CertificateRequest.lifetime:type_name -> google.protobuf.Duration
-	145, // 61: chancery.v1.CertificateRequest.replaces_until:type_name -> google.protobuf.Timestamp
-	44,  // 62: chancery.v1.IssueResponse.results:type_name -> chancery.v1.Result
-	47,  // 63: chancery.v1.IssueResponse.bundle:type_name -> chancery.v1.Bundle
-	1,   // 64: chancery.v1.IssueResponse.signed_bundle:type_name -> chancery.v1.SignedBundle
-	46,  // 65: chancery.v1.Result.certificate:type_name -> chancery.v1.Certificate
-	45,  // 66: chancery.v1.Result.refusal:type_name -> chancery.v1.Refusal
-	146, // 67: chancery.v1.Refusal.retry_after:type_name -> google.protobuf.Duration
-	145, // 68: chancery.v1.Certificate.not_after:type_name -> google.protobuf.Timestamp
-	48,  // 69: chancery.v1.Bundle.kin:type_name -> chancery.v1.DomainRoots
-	50,  // 70: chancery.v1.Federation.bundles:type_name -> chancery.v1.ForeignBundle
-	146, // 71: chancery.v1.StartRotationRequest.deadline:type_name -> google.protobuf.Duration
-	55,  // 72: chancery.v1.PlanRotationResponse.phases:type_name -> chancery.v1.PlannedPhase
-	63,  // 73: chancery.v1.PlanRotationResponse.prospect:type_name -> chancery.v1.RotationProspect
-	146, // 74: chancery.v1.PlannedPhase.least:type_name -> google.protobuf.Duration
-	146, // 75: chancery.v1.PlannedPhase.most:type_name -> google.protobuf.Duration
-	146, // 76: chancery.v1.ChangeRotationRequest.deadline:type_name -> google.protobuf.Duration
-	60,  // 77: chancery.v1.RotationStatus.rotation:type_name -> chancery.v1.Rotation
-	60,  // 78: chancery.v1.RotationStatus.past:type_name -> chancery.v1.Rotation
-	145, // 79: chancery.v1.RotationStatus.time:type_name -> google.protobuf.Timestamp
-	59,  // 80: chancery.v1.RotationStatus.former:type_name -> chancery.v1.FormerUse
-	127, // 81: chancery.v1.RotationStatus.undo:type_name -> chancery.v1.RotationStatus.Undo
-	126, // 82: chancery.v1.RotationStatus.cross_certificate:type_name -> chancery.v1.RotationStatus.CrossCertificate
-	145, // 83: chancery.v1.Rotation.started:type_name -> google.protobuf.Timestamp
-	145, // 84: chancery.v1.Rotation.since:type_name -> google.protobuf.Timestamp
-	145, // 85: chancery.v1.Rotation.paused:type_name -> google.protobuf.Timestamp
-	145, // 86: chancery.v1.Rotation.ended:type_name -> google.protobuf.Timestamp
-	61,  // 87: chancery.v1.Rotation.gates:type_name -> chancery.v1.Gate
-	64,  // 88: chancery.v1.Rotation.overrides:type_name -> chancery.v1.RotationOverride
-	145, // 89: chancery.v1.Rotation.latest:type_name -> google.protobuf.Timestamp
-	146, // 90: chancery.v1.Rotation.phase_estimate:type_name -> google.protobuf.Duration
-	145, // 91: chancery.v1.Rotation.deadline:type_name -> google.protobuf.Timestamp
-	145, // 92: chancery.v1.Rotation.trusted_until:type_name -> google.protobuf.Timestamp
-	63,  // 93: chancery.v1.Rotation.prospect:type_name -> chancery.v1.RotationProspect
-	145, // 94: chancery.v1.Gate.until:type_name -> google.protobuf.Timestamp
-	62,  // 95: chancery.v1.Gate.waits:type_name -> chancery.v1.RotationWait
-	145, // 96: chancery.v1.RotationWait.expected:type_name -> google.protobuf.Timestamp
-	145, // 97: chancery.v1.RotationWait.until:type_name -> google.protobuf.Timestamp
-	146, // 98: chancery.v1.RotationWait.lasts:type_name -> google.protobuf.Duration
-	145, // 99: chancery.v1.RotationProspect.time:type_name -> google.protobuf.Timestamp
-	62,  // 100: chancery.v1.RotationProspect.later:type_name -> chancery.v1.RotationWait
-	146, // 101: chancery.v1.RotationProspect.step:type_name -> google.protobuf.Duration
-	146, // 102: chancery.v1.RotationProspect.reissue_time:type_name -> google.protobuf.Duration
-	146, // 103: chancery.v1.RotationProspect.polling:type_name -> google.protobuf.Duration
-	145, // 104: chancery.v1.RotationProspect.absent_until:type_name -> google.protobuf.Timestamp
-	145, // 105: chancery.v1.RotationOverride.time:type_name -> google.protobuf.Timestamp
-	67,  // 106: chancery.v1.ListReplicasResponse.replicas:type_name -> chancery.v1.Replica
-	145, // 107: chancery.v1.Replica.seen:type_name -> google.protobuf.Timestamp
-	145, // 108: chancery.v1.Replica.declared_dead:type_name -> google.protobuf.Timestamp
-	145, // 109: chancery.v1.Predicate.issued_before:type_name -> google.protobuf.Timestamp
-	74,  // 110: chancery.v1.RevokeRequest.predicate:type_name -> chancery.v1.Predicate
-	146, // 111: chancery.v1.RevokeRequest.wait:type_name -> google.protobuf.Duration
-	78,  // 112: chancery.v1.RevokeResponse.certificates:type_name -> chancery.v1.RevokedCertificate
-	77,  // 113: chancery.v1.RevokeResponse.published:type_name -> chancery.v1.PublishedCRLs
-	145, // 114: chancery.v1.RevokedCertificate.not_after:type_name -> google.protobuf.Timestamp
-	146, // 115: chancery.v1.ListRevocationsRequest.wait:type_name -> google.protobuf.Duration
-	83,  // 116: chancery.v1.ListRevocationsResponse.revocations:type_name -> chancery.v1.Revocation
-	77,  // 117: chancery.v1.ListRevocationsResponse.published:type_name -> chancery.v1.PublishedCRLs
-	74,  // 118: chancery.v1.Revocation.predicate:type_name -> chancery.v1.Predicate
-	145, // 119: chancery.v1.Revocation.time:type_name -> google.protobuf.Timestamp
-	145, // 120: chancery.v1.Revocation.restored:type_name -> google.protobuf.Timestamp
-	86,  // 121: chancery.v1.ListServedResponse.agents:type_name -> chancery.v1.ServedByAgent
-	24,  // 122: chancery.v1.ServedByAgent.served:type_name -> chancery.v1.ServedSvid
-	145, // 123: chancery.v1.ImportIssuerResponse.signs_after:type_name -> google.protobuf.Timestamp
-	93,  // 124: chancery.v1.GetAuthoritiesResponse.domains:type_name -> chancery.v1.DomainAuthorities
-	94,  // 125: chancery.v1.DomainAuthorities.authorities:type_name -> chancery.v1.Authority
-	145, // 126: chancery.v1.Authority.tainted:type_name -> google.protobuf.Timestamp
-	145, // 127: chancery.v1.GetStatusResponse.time:type_name -> google.protobuf.Timestamp
-	145, // 128: chancery.v1.GetStatusResponse.started:type_name -> google.protobuf.Timestamp
-	131, // 129: chancery.v1.GetStatusResponse.document:type_name -> chancery.v1.GetStatusResponse.Document
-	134, // 130: chancery.v1.GetStatusResponse.certificates:type_name -> chancery.v1.GetStatusResponse.Certificate
-	146, // 131: chancery.v1.GetStatusResponse.max_ttl:type_name -> google.protobuf.Duration
-	135, // 132: chancery.v1.GetStatusResponse.keys:type_name -> chancery.v1.GetStatusResponse.Key
-	136, // 133: chancery.v1.GetStatusResponse.outcomes:type_name -> chancery.v1.GetStatusResponse.Outcome
-	138, // 134: chancery.v1.GetStatusResponse.audit_log:type_name -> chancery.v1.GetStatusResponse.AuditLog
-	139, // 135: chancery.v1.GetStatusResponse.issuance_log:type_name -> chancery.v1.GetStatusResponse.IssuanceLog
-	141, // 136: chancery.v1.GetStatusResponse.clusters:type_name -> chancery.v1.GetStatusResponse.Cluster
-	140, // 137: chancery.v1.GetStatusResponse.crls:type_name -> chancery.v1.GetStatusResponse.Crls
-	133, // 138: chancery.v1.GetStatusResponse.store:type_name -> chancery.v1.GetStatusResponse.Store
-	60,  // 139: chancery.v1.GetStatusResponse.rotation:type_name -> chancery.v1.Rotation
-	128, // 140: chancery.v1.GetStatusResponse.policies:type_name -> chancery.v1.GetStatusResponse.Policies
-	129, // 141: chancery.v1.GetStatusResponse.federation:type_name -> chancery.v1.GetStatusResponse.Federated
-	130, // 142: chancery.v1.GetStatusResponse.bundle_endpoint:type_name -> chancery.v1.GetStatusResponse.BundleEndpoint
-	137, // 143: chancery.v1.GetStatusResponse.disks:type_name -> chancery.v1.GetStatusResponse.Disk
-	95,  // 144: chancery.v1.GetStatusResponse.capacity:type_name -> chancery.v1.Capacity
-	95,  // 145: chancery.v1.GetStatusResponse.agent_capacity:type_name -> chancery.v1.Capacity
-	142, // 146: chancery.v1.GetStatusResponse.problems:type_name -> chancery.v1.GetStatusResponse.Problem
-	142, // 147: chancery.v1.GetStatusResponse.unknown:type_name -> chancery.v1.GetStatusResponse.Problem
-	100, // 148: chancery.v1.ListTrustResponse.domains:type_name -> chancery.v1.TrustedDomain
-	145, // 149: chancery.v1.ListTrustResponse.time:type_name -> google.protobuf.Timestamp
-	145, // 150: chancery.v1.TrustedDomain.since:type_name -> google.protobuf.Timestamp
-	101, // 151: chancery.v1.TrustedDomain.relationship:type_name -> chancery.v1.Relationship
-	145, // 152: chancery.v1.Relationship.last_success:type_name -> google.protobuf.Timestamp
-	145, // 153: chancery.v1.Relationship.last_try:type_name -> google.protobuf.Timestamp
-	145, // 154: chancery.v1.Relationship.next_try:type_name -> google.protobuf.Timestamp
-	146, // 155: chancery.v1.Relationship.refresh_hint:type_name -> google.protobuf.Duration
-	100, // 156: chancery.v1.RefreshTrustResponse.domains:type_name -> chancery.v1.TrustedDomain
-	108, // 157: chancery.v1.ShowNamingResponse.services:type_name -> chancery.v1.NamedService
-	109, // 158: chancery.v1.NamedService.identities:type_name -> chancery.v1.NamedIdentity
-	145, // 159: chancery.v1.NamedIdentity.until:type_name -> google.protobuf.Timestamp
-	113, // 160: chancery.v1.ListPoliciesResponse.policies:type_name -> chancery.v1.PolicyStatus
-	112, // 161: chancery.v1.ListPoliciesResponse.cohorts:type_name -> chancery.v1.WorkloadCohorts
-	143, // 162: chancery.v1.WorkloadCohorts.all:type_name -> chancery.v1.WorkloadCohorts.Cohort
-	21,  // 163: chancery.v1.PolicyStatus.rejections:type_name -> chancery.v1.PolicyRejection
-	115, // 164: chancery.v1.ExportPoliciesRequest.query:type_name -> chancery.v1.WorkloadQuery
-	117, // 165: chancery.v1.WorkloadSummary.coverage:type_name -> chancery.v1.WorkloadCoverage
-	144, // 166: chancery.v1.WorkloadSummary.unenforced:type_name -> chancery.v1.WorkloadSummary.UnenforcedEntry
-	116, // 167: chancery.v1.ExportPoliciesResponse.summary:type_name -> chancery.v1.WorkloadSummary
-	145, // 168: chancery.v1.Closures.Cutoff.time:type_name -> google.protobuf.Timestamp
-	145, // 169: chancery.v1.Closures.StolenRoot.removed:type_name -> google.protobuf.Timestamp
-	145, // 170: chancery.v1.RotationStatus.CrossCertificate.until:type_name -> google.protobuf.Timestamp
-	145, // 171: chancery.v1.RotationStatus.Undo.until:type_name -> google.protobuf.Timestamp
-	145, // 172: chancery.v1.GetStatusResponse.Federated.since:type_name -> google.protobuf.Timestamp
-	101, // 173: chancery.v1.GetStatusResponse.Federated.relationship:type_name -> chancery.v1.Relationship
-	145, // 174: chancery.v1.GetStatusResponse.BundleEndpoint.not_after:type_name -> google.protobuf.Timestamp
-	132, // 175: chancery.v1.GetStatusResponse.Document.logs:type_name -> chancery.v1.GetStatusResponse.Log
-	145, // 176: chancery.v1.GetStatusResponse.Document.requested:type_name -> google.protobuf.Timestamp
-	145, // 177: chancery.v1.GetStatusResponse.Store.confirmed:type_name -> google.protobuf.Timestamp
-	67,  // 178: chancery.v1.GetStatusResponse.Store.replicas:type_name -> chancery.v1.Replica
-	145, // 179: chancery.v1.GetStatusResponse.Store.imported:type_name -> google.protobuf.Timestamp
-	145, // 180: chancery.v1.GetStatusResponse.Store.changed:type_name -> google.protobuf.Timestamp
-	145, // 181: chancery.v1.GetStatusResponse.Certificate.tainted:type_name -> google.protobuf.Timestamp
-	145, // 182: chancery.v1.GetStatusResponse.Key.checked:type_name -> google.protobuf.Timestamp
-	146, // 183: chancery.v1.GetStatusResponse.Key.took:type_name -> google.protobuf.Duration
-	145, // 184: chancery.v1.GetStatusResponse.Key.waiting:type_name -> google.protobuf.Timestamp
-	146, // 185: chancery.v1.GetStatusResponse.Disk.observed:type_name -> google.protobuf.Duration
-	145, // 186: chancery.v1.GetStatusResponse.Disk.pruned:type_name -> google.protobuf.Timestamp
-	145, // 187: chancery.v1.GetStatusResponse.IssuanceLog.checkpoint:type_name -> google.protobuf.Timestamp
-	145, // 188: chancery.v1.GetStatusResponse.IssuanceLog.sequenced:type_name -> google.protobuf.Timestamp
-	145, // 189: chancery.v1.GetStatusResponse.Crls.failing:type_name -> google.protobuf.Timestamp
-	145, // 190: chancery.v1.GetStatusResponse.Crls.ends:type_name -> google.protobuf.Timestamp
-	145, // 191: chancery.v1.GetStatusResponse.Crls.published:type_name -> google.protobuf.Timestamp
-	145, // 192: chancery.v1.GetStatusResponse.Crls.due:type_name -> google.protobuf.Timestamp
-	41,  // 193: chancery.v1.Issuance.Issue:input_type -> chancery.v1.IssueRequest
-	12,  // 194: chancery.v1.Issuance.Sync:input_type -> chancery.v1.SyncRequest
-	0,   // 195: chancery.v1.Issuance.GetBundle:input_type -> chancery.v1.GetBundleRequest
-	36,  // 196: chancery.v1.Mesh.GetMeshStatus:input_type -> chancery.v1.GetMeshStatusRequest
-	33,  // 197: chancery.v1.Mesh.ExplainRoute:input_type -> chancery.v1.ExplainRouteRequest
-	31,  // 198: chancery.v1.Mesh.GetExternalServices:input_type -> chancery.v1.GetExternalServicesRequest
-	91,  // 199: chancery.v1.Admin.GetAuthorities:input_type -> chancery.v1.GetAuthoritiesRequest
-	87,  // 200: chancery.v1.Admin.RequestIssuer:input_type -> chancery.v1.RequestIssuerRequest
-	89,  // 201: chancery.v1.Admin.ImportIssuer:input_type -> chancery.v1.ImportIssuerRequest
-	75,  // 202: chancery.v1.Admin.Revoke:input_type -> chancery.v1.RevokeRequest
-	79,  // 203: chancery.v1.Admin.Restore:input_type -> chancery.v1.RestoreRequest
-	81,  // 204: chancery.v1.Admin.ListRevocations:input_type -> chancery.v1.ListRevocationsRequest
-	84,  // 205: chancery.v1.Admin.ListServed:input_type -> chancery.v1.ListServedRequest
-	96,  // 206: chancery.v1.Admin.GetStatus:input_type -> chancery.v1.GetStatusRequest
-	65,  // 207: chancery.v1.Admin.ListReplicas:input_type -> chancery.v1.ListReplicasRequest
-	68,  // 208: chancery.v1.Admin.ForgetReplica:input_type -> chancery.v1.ForgetReplicaRequest
-	72,  // 209: chancery.v1.Admin.ExportState:input_type -> chancery.v1.ExportStateRequest
-	53,  // 210: chancery.v1.Admin.PlanRotation:input_type -> chancery.v1.StartRotationRequest
-	53,  // 211: chancery.v1.Admin.StartRotation:input_type -> chancery.v1.StartRotationRequest
-	56,  // 212: chancery.v1.Admin.GetRotation:input_type -> chancery.v1.GetRotationRequest
-	98,  // 213: chancery.v1.Admin.ListTrust:input_type -> chancery.v1.ListTrustRequest
-	102, // 214: chancery.v1.Admin.ImportTrust:input_type -> chancery.v1.ImportTrustRequest
-	104, // 215: chancery.v1.Admin.RefreshTrust:input_type -> chancery.v1.RefreshTrustRequest
-	106, // 216: chancery.v1.Admin.ShowNaming:input_type -> chancery.v1.ShowNamingRequest
-	110, // 217: chancery.v1.Admin.ListPolicies:input_type -> chancery.v1.ListPoliciesRequest
-	114, // 218: chancery.v1.Admin.ExportPolicies:input_type -> chancery.v1.ExportPoliciesRequest
-	57,  // 219: chancery.v1.Admin.ChangeRotation:input_type -> chancery.v1.ChangeRotationRequest
-	70,  // 220: chancery.v1.Sealing.ResealState:input_type -> chancery.v1.ResealStateRequest
-	43,  // 221: chancery.v1.Issuance.Issue:output_type -> chancery.v1.IssueResponse
-	25,  // 222: chancery.v1.Issuance.Sync:output_type -> chancery.v1.SyncUpdate
-	1,   // 223: chancery.v1.Issuance.GetBundle:output_type -> chancery.v1.SignedBundle
-	37,  // 224: chancery.v1.Mesh.GetMeshStatus:output_type -> chancery.v1.GetMeshStatusResponse
-	34,  // 225: chancery.v1.Mesh.ExplainRoute:output_type -> chancery.v1.ExplainRouteResponse
-	32,  // 226: chancery.v1.Mesh.GetExternalServices:output_type -> chancery.v1.GetExternalServicesResponse
-	92,  // 227: chancery.v1.Admin.GetAuthorities:output_type -> chancery.v1.GetAuthoritiesResponse
-	88,  // 228: chancery.v1.Admin.RequestIssuer:output_type -> chancery.v1.RequestIssuerResponse
-	90,  // 229: chancery.v1.Admin.ImportIssuer:output_type -> chancery.v1.ImportIssuerResponse
-	76,  // 230: chancery.v1.Admin.Revoke:output_type -> chancery.v1.RevokeResponse
-	80,  // 231: chancery.v1.Admin.Restore:output_type -> chancery.v1.RestoreResponse
-	82,  // 232: chancery.v1.Admin.ListRevocations:output_type -> chancery.v1.ListRevocationsResponse
-	85,  // 233: chancery.v1.Admin.ListServed:output_type -> chancery.v1.ListServedResponse
-	97,  // 234: chancery.v1.Admin.GetStatus:output_type -> chancery.v1.GetStatusResponse
-	66,  // 235: chancery.v1.Admin.ListReplicas:output_type -> chancery.v1.ListReplicasResponse
-	69,  // 236: chancery.v1.Admin.ForgetReplica:output_type -> chancery.v1.ForgetReplicaResponse
-	73,  // 237: chancery.v1.Admin.ExportState:output_type -> chancery.v1.ExportStateResponse
-	54,  // 238: chancery.v1.Admin.PlanRotation:output_type -> chancery.v1.PlanRotationResponse
-	58,  // 239: chancery.v1.Admin.StartRotation:output_type -> chancery.v1.RotationStatus
-	58,  // 240: chancery.v1.Admin.GetRotation:output_type -> chancery.v1.RotationStatus
-	99,  // 241: chancery.v1.Admin.ListTrust:output_type -> chancery.v1.ListTrustResponse
-	103, // 242: chancery.v1.Admin.ImportTrust:output_type -> chancery.v1.ImportTrustResponse
-	105, // 243: chancery.v1.Admin.RefreshTrust:output_type -> chancery.v1.RefreshTrustResponse
-	107, // 244: chancery.v1.Admin.ShowNaming:output_type -> chancery.v1.ShowNamingResponse
-	111, // 245: chancery.v1.Admin.ListPolicies:output_type -> chancery.v1.ListPoliciesResponse
-	118, // 246: chancery.v1.Admin.ExportPolicies:output_type -> chancery.v1.ExportPoliciesResponse
-	58,  // 247: chancery.v1.Admin.ChangeRotation:output_type -> chancery.v1.RotationStatus
-	71,  // 248: chancery.v1.Sealing.ResealState:output_type -> chancery.v1.ResealStateResponse
-	221, // [221:249] is the sub-list for method output_type
-	193, // [193:221] is the sub-list for method input_type
-	193, // [193:193] is the sub-list for extension type_name
-	193, // [193:193] is the sub-list for extension extendee
-	0,   // [0:193] is the sub-list for field type_name
+	121, // 28: chancery.v1.NodePod.labels:type_name -> chancery.v1.NodePod.LabelsEntry
+	19,  // 29: chancery.v1.NodePod.registrations:type_name -> chancery.v1.PodRegistration
+	18,  // 30: chancery.v1.NodePod.signal:type_name -> chancery.v1.PodSignal
+	122, // 31: chancery.v1.PolicyWorkload.labels:type_name -> chancery.v1.PolicyWorkload.LabelsEntry
+	22,  // 32: chancery.v1.PolicyWorkload.rejections:type_name -> chancery.v1.PolicyRejection
+	21,  // 33: chancery.v1.PolicyWorkload.newer:type_name -> chancery.v1.PolicyReading
+	21,  // 34: chancery.v1.PolicySet.readings:type_name -> chancery.v1.PolicyReading
+	146, // 35: chancery.v1.ServedSvid.not_after:type_name -> google.protobuf.Timestamp
+	48,  // 36: chancery.v1.SyncUpdate.bundle:type_name -> chancery.v1.Bundle
+	24,  // 37: chancery.v1.SyncUpdate.document_mark:type_name -> chancery.v1.DocumentMark
+	1,   // 38: chancery.v1.SyncUpdate.signed_bundle:type_name -> chancery.v1.SignedBundle
+	11,  // 39: chancery.v1.SyncUpdate.reissue:type_name -> chancery.v1.Reissue
+	52,  // 40: chancery.v1.SyncUpdate.federation:type_name -> chancery.v1.SignedFederation
+	53,  // 41: chancery.v1.SyncUpdate.naming:type_name -> chancery.v1.ServiceIdentities
+	23,  // 42: chancery.v1.SyncUpdate.policies:type_name -> chancery.v1.PolicySet
+	16,  // 43: chancery.v1.SyncUpdate.node:type_name -> chancery.v1.NodePods
+	31,  // 44: chancery.v1.SyncUpdate.mesh:type_name -> chancery.v1.MeshChange
+	148, // 45: chancery.v1.SyncUpdate.registrations:type_name -> chancery.v1.MachineRegistrations
+	149, // 46: chancery.v1.SyncUpdate.jwt:type_name -> chancery.v1.SignedJWTBundles
+	14,  // 47: chancery.v1.SyncUpdate.queries:type_name -> chancery.v1.AgentQuery
+	29,  // 48: chancery.v1.SyncUpdate.pod_names:type_name -> chancery.v1.PodNames
+	28,  // 49: chancery.v1.SyncUpdate.shorter_crls:type_name -> chancery.v1.ShorterCRLs
+	27,  // 50: chancery.v1.SyncUpdate.closures:type_name -> chancery.v1.Closures
+	123, // 51: chancery.v1.Closures.cutoffs:type_name -> chancery.v1.Closures.Cutoff
+	124, // 52: chancery.v1.Closures.stolen_roots:type_name -> chancery.v1.Closures.StolenRoot
+	147, // 53: chancery.v1.Closures.backdate:type_name -> google.protobuf.Duration
+	125, // 54: chancery.v1.PodNames.pods:type_name -> chancery.v1.PodNames.Pod
+	36,  // 55: chancery.v1.ExplainRouteResponse.hops:type_name -> chancery.v1.RouteHop
+	41,  // 56: chancery.v1.GetMeshStatusResponse.invalid:type_name -> chancery.v1.InvalidMeshObject
+	39,  // 57: chancery.v1.GetMeshStatusResponse.global_clusters:type_name -> chancery.v1.GlobalCluster
+	40,  // 58: chancery.v1.GetMeshStatusResponse.global_services:type_name -> chancery.v1.GlobalService
+	126, // 59: chancery.v1.GlobalService.remote_endpoints:type_name -> chancery.v1.GlobalService.RemoteEndpointsEntry
+	43,  // 60: chancery.v1.IssueRequest.requests:type_name -> chancery.v1.CertificateRequest
+	147, // 61: chancery.v1.CertificateRequest.lifetime:type_name -> google.protobuf.Duration
+	146, // 62: chancery.v1.CertificateRequest.replaces_until:type_name -> google.protobuf.Timestamp
+	45,  // 63: chancery.v1.IssueResponse.results:type_name -> chancery.v1.Result
+	48,  // 64: chancery.v1.IssueResponse.bundle:type_name -> chancery.v1.Bundle
+	1,   // 65: chancery.v1.IssueResponse.signed_bundle:type_name -> chancery.v1.SignedBundle
+	47,  // 66: chancery.v1.Result.certificate:type_name -> chancery.v1.Certificate
+	46,  // 67: chancery.v1.Result.refusal:type_name -> chancery.v1.Refusal
+	147, // 68: chancery.v1.Refusal.retry_after:type_name -> google.protobuf.Duration
+	146, // 69: chancery.v1.Certificate.not_after:type_name -> google.protobuf.Timestamp
+	49,  // 70: chancery.v1.Bundle.kin:type_name -> chancery.v1.DomainRoots
+	51,  // 71: chancery.v1.Federation.bundles:type_name -> chancery.v1.ForeignBundle
+	147, // 72: chancery.v1.StartRotationRequest.deadline:type_name -> google.protobuf.Duration
+	56,  // 73: chancery.v1.PlanRotationResponse.phases:type_name -> chancery.v1.PlannedPhase
+	64,  // 74: chancery.v1.PlanRotationResponse.prospect:type_name -> chancery.v1.RotationProspect
+	147, // 75: chancery.v1.PlannedPhase.least:type_name -> google.protobuf.Duration
+	147, // 76: chancery.v1.PlannedPhase.most:type_name -> google.protobuf.Duration
+	147, // 77: chancery.v1.ChangeRotationRequest.deadline:type_name -> google.protobuf.Duration
+	61,  // 78: chancery.v1.RotationStatus.rotation:type_name -> chancery.v1.Rotation
+	61,  // 79: chancery.v1.RotationStatus.past:type_name -> chancery.v1.Rotation
+	146, // 80: chancery.v1.RotationStatus.time:type_name -> google.protobuf.Timestamp
+	60,  // 81: chancery.v1.RotationStatus.former:type_name -> chancery.v1.FormerUse
+	128, // 82: chancery.v1.RotationStatus.undo:type_name -> chancery.v1.RotationStatus.Undo
+	127, // 83: chancery.v1.RotationStatus.cross_certificate:type_name -> chancery.v1.RotationStatus.CrossCertificate
+	146, // 84: chancery.v1.Rotation.started:type_name -> google.protobuf.Timestamp
+	146, // 85: chancery.v1.Rotation.since:type_name -> google.protobuf.Timestamp
+	146, // 86: chancery.v1.Rotation.paused:type_name -> google.protobuf.Timestamp
+	146, // 87: chancery.v1.Rotation.ended:type_name -> google.protobuf.Timestamp
+	62,  // 88: chancery.v1.Rotation.gates:type_name -> chancery.v1.Gate
+	65,  // 89: chancery.v1.Rotation.overrides:type_name -> chancery.v1.RotationOverride
+	146, // 90: chancery.v1.Rotation.latest:type_name -> google.protobuf.Timestamp
+	147, // 91: chancery.v1.Rotation.phase_estimate:type_name -> google.protobuf.Duration
+	146, // 92: chancery.v1.Rotation.deadline:type_name -> google.protobuf.Timestamp
+	146, // 93: chancery.v1.Rotation.trusted_until:type_name -> google.protobuf.Timestamp
+	64,  // 94: chancery.v1.Rotation.prospect:type_name -> chancery.v1.RotationProspect
+	146, // 95: chancery.v1.Gate.until:type_name -> google.protobuf.Timestamp
+	63,  // 96: chancery.v1.Gate.waits:type_name -> chancery.v1.RotationWait
+	146, // 97: chancery.v1.RotationWait.expected:type_name -> google.protobuf.Timestamp
+	146, // 98: chancery.v1.RotationWait.until:type_name -> google.protobuf.Timestamp
+	147, // 99: chancery.v1.RotationWait.lasts:type_name -> google.protobuf.Duration
+	146, // 100: chancery.v1.RotationProspect.time:type_name -> google.protobuf.Timestamp
+	63,  // 101: chancery.v1.RotationProspect.later:type_name -> chancery.v1.RotationWait
+	147, // 102: chancery.v1.RotationProspect.step:type_name -> google.protobuf.Duration
+	147, // 103: chancery.v1.RotationProspect.reissue_time:type_name -> google.protobuf.Duration
+	147, // 104: chancery.v1.RotationProspect.polling:type_name -> google.protobuf.Duration
+	146, // 105: chancery.v1.RotationProspect.absent_until:type_name -> google.protobuf.Timestamp
+	146, // 106: chancery.v1.RotationOverride.time:type_name -> google.protobuf.Timestamp
+	68,  // 107: chancery.v1.ListReplicasResponse.replicas:type_name -> chancery.v1.Replica
+	146, // 108: chancery.v1.Replica.seen:type_name -> google.protobuf.Timestamp
+	146, // 109: chancery.v1.Replica.declared_dead:type_name -> google.protobuf.Timestamp
+	146, // 110: chancery.v1.Predicate.issued_before:type_name -> google.protobuf.Timestamp
+	75,  // 111: chancery.v1.RevokeRequest.predicate:type_name -> chancery.v1.Predicate
+	147, // 112: chancery.v1.RevokeRequest.wait:type_name -> google.protobuf.Duration
+	79,  // 113: chancery.v1.RevokeResponse.certificates:type_name -> chancery.v1.RevokedCertificate
+	78,  // 114: chancery.v1.RevokeResponse.published:type_name -> chancery.v1.PublishedCRLs
+	146, // 115: chancery.v1.RevokedCertificate.not_after:type_name -> google.protobuf.Timestamp
+	147, // 116: chancery.v1.ListRevocationsRequest.wait:type_name -> google.protobuf.Duration
+	84,  // 117: chancery.v1.ListRevocationsResponse.revocations:type_name -> chancery.v1.Revocation
+	78,  // 118: chancery.v1.ListRevocationsResponse.published:type_name -> chancery.v1.PublishedCRLs
+	75,  // 119: chancery.v1.Revocation.predicate:type_name -> chancery.v1.Predicate
+	146, // 120: chancery.v1.Revocation.time:type_name -> google.protobuf.Timestamp
+	146, // 121: chancery.v1.Revocation.restored:type_name -> google.protobuf.Timestamp
+	87,  // 122: chancery.v1.ListServedResponse.agents:type_name -> chancery.v1.ServedByAgent
+	25,  // 123: chancery.v1.ServedByAgent.served:type_name -> chancery.v1.ServedSvid
+	146, // 124: chancery.v1.ImportIssuerResponse.signs_after:type_name -> google.protobuf.Timestamp
+	94,  // 125: chancery.v1.GetAuthoritiesResponse.domains:type_name -> chancery.v1.DomainAuthorities
+	95,  // 126: chancery.v1.DomainAuthorities.authorities:type_name -> chancery.v1.Authority
+	146, // 127: chancery.v1.Authority.tainted:type_name -> google.protobuf.Timestamp
+	146, // 128: chancery.v1.GetStatusResponse.time:type_name -> google.protobuf.Timestamp
+	146, // 129: chancery.v1.GetStatusResponse.started:type_name -> google.protobuf.Timestamp
+	132, // 130: chancery.v1.GetStatusResponse.document:type_name -> chancery.v1.GetStatusResponse.Document
+	135, // 131: chancery.v1.GetStatusResponse.certificates:type_name -> chancery.v1.GetStatusResponse.Certificate
+	147, // 132: chancery.v1.GetStatusResponse.max_ttl:type_name -> google.protobuf.Duration
+	136, // 133: chancery.v1.GetStatusResponse.keys:type_name -> chancery.v1.GetStatusResponse.Key
+	137, // 134: chancery.v1.GetStatusResponse.outcomes:type_name -> chancery.v1.GetStatusResponse.Outcome
+	139, // 135: chancery.v1.GetStatusResponse.audit_log:type_name -> chancery.v1.GetStatusResponse.AuditLog
+	140, // 136: chancery.v1.GetStatusResponse.issuance_log:type_name -> chancery.v1.GetStatusResponse.IssuanceLog
+	142, // 137: chancery.v1.GetStatusResponse.clusters:type_name -> chancery.v1.GetStatusResponse.Cluster
+	141, // 138: chancery.v1.GetStatusResponse.crls:type_name -> chancery.v1.GetStatusResponse.Crls
+	134, // 139: chancery.v1.GetStatusResponse.store:type_name -> chancery.v1.GetStatusResponse.Store
+	61,  // 140: chancery.v1.GetStatusResponse.rotation:type_name -> chancery.v1.Rotation
+	129, // 141: chancery.v1.GetStatusResponse.policies:type_name -> chancery.v1.GetStatusResponse.Policies
+	130, // 142: chancery.v1.GetStatusResponse.federation:type_name -> chancery.v1.GetStatusResponse.Federated
+	131, // 143: chancery.v1.GetStatusResponse.bundle_endpoint:type_name -> chancery.v1.GetStatusResponse.BundleEndpoint
+	138, // 144: chancery.v1.GetStatusResponse.disks:type_name -> chancery.v1.GetStatusResponse.Disk
+	96,  // 145: chancery.v1.GetStatusResponse.capacity:type_name -> chancery.v1.Capacity
+	96,  // 146: chancery.v1.GetStatusResponse.agent_capacity:type_name -> chancery.v1.Capacity
+	143, // 147: chancery.v1.GetStatusResponse.problems:type_name -> chancery.v1.GetStatusResponse.Problem
+	143, // 148: chancery.v1.GetStatusResponse.unknown:type_name -> chancery.v1.GetStatusResponse.Problem
+	101, // 149: chancery.v1.ListTrustResponse.domains:type_name -> chancery.v1.TrustedDomain
+	146, // 150: chancery.v1.ListTrustResponse.time:type_name -> google.protobuf.Timestamp
+	146, // 151: chancery.v1.TrustedDomain.since:type_name -> google.protobuf.Timestamp
+	102, // 152: chancery.v1.TrustedDomain.relationship:type_name -> chancery.v1.Relationship
+	146, // 153: chancery.v1.Relationship.last_success:type_name -> google.protobuf.Timestamp
+	146, // 154: chancery.v1.Relationship.last_try:type_name -> google.protobuf.Timestamp
+	146, // 155: chancery.v1.Relationship.next_try:type_name -> google.protobuf.Timestamp
+	147, // 156: chancery.v1.Relationship.refresh_hint:type_name -> google.protobuf.Duration
+	101, // 157: chancery.v1.RefreshTrustResponse.domains:type_name -> chancery.v1.TrustedDomain
+	109, // 158: chancery.v1.ShowNamingResponse.services:type_name -> chancery.v1.NamedService
+	110, // 159: chancery.v1.NamedService.identities:type_name -> chancery.v1.NamedIdentity
+	146, // 160: chancery.v1.NamedIdentity.until:type_name -> google.protobuf.Timestamp
+	114, // 161: chancery.v1.ListPoliciesResponse.policies:type_name -> chancery.v1.PolicyStatus
+	113, // 162: chancery.v1.ListPoliciesResponse.cohorts:type_name -> chancery.v1.WorkloadCohorts
+	144, // 163: chancery.v1.WorkloadCohorts.all:type_name -> chancery.v1.WorkloadCohorts.Cohort
+	22,  // 164: chancery.v1.PolicyStatus.rejections:type_name -> chancery.v1.PolicyRejection
+	116, // 165: chancery.v1.ExportPoliciesRequest.query:type_name -> chancery.v1.WorkloadQuery
+	118, // 166: chancery.v1.WorkloadSummary.coverage:type_name -> chancery.v1.WorkloadCoverage
+	145, // 167: chancery.v1.WorkloadSummary.unenforced:type_name -> chancery.v1.WorkloadSummary.UnenforcedEntry
+	117, // 168: chancery.v1.ExportPoliciesResponse.summary:type_name -> chancery.v1.WorkloadSummary
+	146, // 169: chancery.v1.Closures.Cutoff.time:type_name -> google.protobuf.Timestamp
+	146, // 170: chancery.v1.Closures.StolenRoot.removed:type_name -> google.protobuf.Timestamp
+	146, // 171: chancery.v1.RotationStatus.CrossCertificate.until:type_name -> google.protobuf.Timestamp
+	146, // 172: chancery.v1.RotationStatus.Undo.until:type_name -> google.protobuf.Timestamp
+	146, // 173: chancery.v1.GetStatusResponse.Federated.since:type_name -> google.protobuf.Timestamp
+	102, // 174: chancery.v1.GetStatusResponse.Federated.relationship:type_name -> chancery.v1.Relationship
+	146, // 175: chancery.v1.GetStatusResponse.BundleEndpoint.not_after:type_name -> google.protobuf.Timestamp
+	133, // 176: chancery.v1.GetStatusResponse.Document.logs:type_name -> chancery.v1.GetStatusResponse.Log
+	146, // 177: chancery.v1.GetStatusResponse.Document.requested:type_name -> google.protobuf.Timestamp
+	146, // 178: chancery.v1.GetStatusResponse.Store.confirmed:type_name -> google.protobuf.Timestamp
+	68,  // 179: chancery.v1.GetStatusResponse.Store.replicas:type_name -> chancery.v1.Replica
+	146, // 180: chancery.v1.GetStatusResponse.Store.imported:type_name -> google.protobuf.Timestamp
+	146, // 181: chancery.v1.GetStatusResponse.Store.changed:type_name -> google.protobuf.Timestamp
+	146, // 182: chancery.v1.GetStatusResponse.Certificate.tainted:type_name -> google.protobuf.Timestamp
+	146, // 183: chancery.v1.GetStatusResponse.Key.checked:type_name -> google.protobuf.Timestamp
+	147, // 184: chancery.v1.GetStatusResponse.Key.took:type_name -> google.protobuf.Duration
+	146, // 185: chancery.v1.GetStatusResponse.Key.waiting:type_name -> google.protobuf.Timestamp
+	147, // 186: chancery.v1.GetStatusResponse.Disk.observed:type_name -> google.protobuf.Duration
+	146, // 187: chancery.v1.GetStatusResponse.Disk.pruned:type_name -> google.protobuf.Timestamp
+	146, // 188: chancery.v1.GetStatusResponse.IssuanceLog.checkpoint:type_name -> google.protobuf.Timestamp
+	146, // 189: chancery.v1.GetStatusResponse.IssuanceLog.sequenced:type_name -> google.protobuf.Timestamp
+	146, // 190: chancery.v1.GetStatusResponse.Crls.failing:type_name -> google.protobuf.Timestamp
+	146, // 191: chancery.v1.GetStatusResponse.Crls.ends:type_name -> google.protobuf.Timestamp
+	146, // 192: chancery.v1.GetStatusResponse.Crls.published:type_name -> google.protobuf.Timestamp
+	146, // 193: chancery.v1.GetStatusResponse.Crls.due:type_name -> google.protobuf.Timestamp
+	42,  // 194: chancery.v1.Issuance.Issue:input_type -> chancery.v1.IssueRequest
+	12,  // 195: chancery.v1.Issuance.Sync:input_type -> chancery.v1.SyncRequest
+	0,   // 196: chancery.v1.Issuance.GetBundle:input_type -> chancery.v1.GetBundleRequest
+	37,  // 197: chancery.v1.Mesh.GetMeshStatus:input_type -> chancery.v1.GetMeshStatusRequest
+	34,  // 198: chancery.v1.Mesh.ExplainRoute:input_type -> chancery.v1.ExplainRouteRequest
+	32,  // 199: chancery.v1.Mesh.GetExternalServices:input_type -> chancery.v1.GetExternalServicesRequest
+	92,  // 200: chancery.v1.Admin.GetAuthorities:input_type -> chancery.v1.GetAuthoritiesRequest
+	88,  // 201: chancery.v1.Admin.RequestIssuer:input_type -> chancery.v1.RequestIssuerRequest
+	90,  // 202: chancery.v1.Admin.ImportIssuer:input_type -> chancery.v1.ImportIssuerRequest
+	76,  // 203: chancery.v1.Admin.Revoke:input_type -> chancery.v1.RevokeRequest
+	80,  // 204: chancery.v1.Admin.Restore:input_type -> chancery.v1.RestoreRequest
+	82,  // 205: chancery.v1.Admin.ListRevocations:input_type -> chancery.v1.ListRevocationsRequest
+	85,  // 206: chancery.v1.Admin.ListServed:input_type -> chancery.v1.ListServedRequest
+	97,  // 207: chancery.v1.Admin.GetStatus:input_type -> chancery.v1.GetStatusRequest
+	66,  // 208: chancery.v1.Admin.ListReplicas:input_type -> chancery.v1.ListReplicasRequest
+	69,  // 209: chancery.v1.Admin.ForgetReplica:input_type -> chancery.v1.ForgetReplicaRequest
+	73,  // 210: chancery.v1.Admin.ExportState:input_type -> chancery.v1.ExportStateRequest
+	54,  // 211: chancery.v1.Admin.PlanRotation:input_type -> chancery.v1.StartRotationRequest
+	54,  // 212: chancery.v1.Admin.StartRotation:input_type -> chancery.v1.StartRotationRequest
+	57,  // 213: chancery.v1.Admin.GetRotation:input_type -> chancery.v1.GetRotationRequest
+	99,  // 214: chancery.v1.Admin.ListTrust:input_type -> chancery.v1.ListTrustRequest
+	103, // 215: chancery.v1.Admin.ImportTrust:input_type -> chancery.v1.ImportTrustRequest
+	105, // 216: chancery.v1.Admin.RefreshTrust:input_type -> chancery.v1.RefreshTrustRequest
+	107, // 217: chancery.v1.Admin.ShowNaming:input_type -> chancery.v1.ShowNamingRequest
+	111, // 218: chancery.v1.Admin.ListPolicies:input_type -> chancery.v1.ListPoliciesRequest
+	115, // 219: chancery.v1.Admin.ExportPolicies:input_type -> chancery.v1.ExportPoliciesRequest
+	58,  // 220: chancery.v1.Admin.ChangeRotation:input_type -> chancery.v1.ChangeRotationRequest
+	71,  // 221: chancery.v1.Sealing.ResealState:input_type -> chancery.v1.ResealStateRequest
+	44,  // 222: chancery.v1.Issuance.Issue:output_type -> chancery.v1.IssueResponse
+	26,  // 223: chancery.v1.Issuance.Sync:output_type -> chancery.v1.SyncUpdate
+	1,   // 224: chancery.v1.Issuance.GetBundle:output_type -> chancery.v1.SignedBundle
+	38,  // 225: chancery.v1.Mesh.GetMeshStatus:output_type -> chancery.v1.GetMeshStatusResponse
+	35,  // 226: chancery.v1.Mesh.ExplainRoute:output_type -> chancery.v1.ExplainRouteResponse
+	33,  // 227: chancery.v1.Mesh.GetExternalServices:output_type -> chancery.v1.GetExternalServicesResponse
+	93,  // 228: chancery.v1.Admin.GetAuthorities:output_type -> chancery.v1.GetAuthoritiesResponse
+	89,  // 229: chancery.v1.Admin.RequestIssuer:output_type -> chancery.v1.RequestIssuerResponse
+	91,  // 230: chancery.v1.Admin.ImportIssuer:output_type -> chancery.v1.ImportIssuerResponse
+	77,  // 231: chancery.v1.Admin.Revoke:output_type -> chancery.v1.RevokeResponse
+	81,  // 232: chancery.v1.Admin.Restore:output_type -> chancery.v1.RestoreResponse
+	83,  // 233: chancery.v1.Admin.ListRevocations:output_type -> chancery.v1.ListRevocationsResponse
+	86,  // 234: chancery.v1.Admin.ListServed:output_type -> chancery.v1.ListServedResponse
+	98,  // 235: chancery.v1.Admin.GetStatus:output_type -> chancery.v1.GetStatusResponse
+	67,  // 236: chancery.v1.Admin.ListReplicas:output_type -> chancery.v1.ListReplicasResponse
+	70,  // 237: chancery.v1.Admin.ForgetReplica:output_type -> chancery.v1.ForgetReplicaResponse
+	74,  // 238: chancery.v1.Admin.ExportState:output_type -> chancery.v1.ExportStateResponse
+	55,  // 239: chancery.v1.Admin.PlanRotation:output_type -> chancery.v1.PlanRotationResponse
+	59,  // 240: chancery.v1.Admin.StartRotation:output_type -> chancery.v1.RotationStatus
+	59,  // 241: chancery.v1.Admin.GetRotation:output_type -> chancery.v1.RotationStatus
+	100, // 242: chancery.v1.Admin.ListTrust:output_type -> chancery.v1.ListTrustResponse
+	104, // 243: chancery.v1.Admin.ImportTrust:output_type -> chancery.v1.ImportTrustResponse
+	106, // 244: chancery.v1.Admin.RefreshTrust:output_type -> chancery.v1.RefreshTrustResponse
+	108, // 245: chancery.v1.Admin.ShowNaming:output_type -> chancery.v1.ShowNamingResponse
+	112, // 246: chancery.v1.Admin.ListPolicies:output_type -> chancery.v1.ListPoliciesResponse
+	119, // 247: chancery.v1.Admin.ExportPolicies:output_type -> chancery.v1.ExportPoliciesResponse
+	59,  // 248: chancery.v1.Admin.ChangeRotation:output_type -> chancery.v1.RotationStatus
+	72,  // 249: chancery.v1.Sealing.ResealState:output_type -> chancery.v1.ResealStateResponse
+	222, // [222:250] is the sub-list for method output_type
+	194, // [194:222] is the sub-list for method input_type
+	194, // [194:194] is the sub-list for extension type_name
+	194, // [194:194] is the sub-list for extension extendee
+	0,   // [0:194] is the sub-list for field type_name
 }
 
 func init() { file_chancery_proto_init() }
@@ -13164,21 +13264,21 @@ func file_chancery_proto_init() {
 	file_chancery_registration_proto_init()
 	file_chancery_proto_msgTypes[2].OneofWrappers = []any{}
 	file_chancery_proto_msgTypes[7].OneofWrappers = []any{}
-	file_chancery_proto_msgTypes[44].OneofWrappers = []any{
+	file_chancery_proto_msgTypes[45].OneofWrappers = []any{
 		(*Result_Certificate)(nil),
 		(*Result_Refusal)(nil),
 	}
-	file_chancery_proto_msgTypes[53].OneofWrappers = []any{}
-	file_chancery_proto_msgTypes[57].OneofWrappers = []any{}
-	file_chancery_proto_msgTypes[115].OneofWrappers = []any{}
-	file_chancery_proto_msgTypes[137].OneofWrappers = []any{}
+	file_chancery_proto_msgTypes[54].OneofWrappers = []any{}
+	file_chancery_proto_msgTypes[58].OneofWrappers = []any{}
+	file_chancery_proto_msgTypes[116].OneofWrappers = []any{}
+	file_chancery_proto_msgTypes[138].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_chancery_proto_rawDesc), len(file_chancery_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   145,
+			NumMessages:   146,
 			NumExtensions: 0,
 			NumServices:   4,
 		},

@@ -41,7 +41,9 @@ type DeliveryDetails struct {
 	// Set in place of the response's CRLs and of root_crls, if the CSI driver sends "chancery-shared-crls: true".
 	CrlVersion string `protobuf:"bytes,50005,opt,name=crl_version,json=crlVersion,proto3" json:"crl_version,omitempty"`
 	// The only field that the agent also appends to a JWTSVIDResponse, if that call has the same header.
-	Origins       *Origins `protobuf:"bytes,50006,opt,name=origins,proto3" json:"origins,omitempty"`
+	Origins *Origins `protobuf:"bytes,50006,opt,name=origins,proto3" json:"origins,omitempty"`
+	// Set if the client is the CSI driver, and the pod asks for a signal.
+	Signal        *Signal `protobuf:"bytes,50007,opt,name=signal,proto3" json:"signal,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -118,6 +120,90 @@ func (x *DeliveryDetails) GetOrigins() *Origins {
 	return nil
 }
 
+func (x *DeliveryDetails) GetSignal() *Signal {
+	if x != nil {
+		return x.Signal
+	}
+	return nil
+}
+
+// Signal is the signal that a pod's container gets after each update. Its fields are those of PodSignal.
+type Signal struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Container     string                 `protobuf:"bytes,2,opt,name=container,proto3" json:"container,omitempty"`
+	ContainerId   string                 `protobuf:"bytes,3,opt,name=container_id,json=containerId,proto3" json:"container_id,omitempty"`
+	Volumes       []string               `protobuf:"bytes,4,rep,name=volumes,proto3" json:"volumes,omitempty"`
+	Ready         bool                   `protobuf:"varint,5,opt,name=ready,proto3" json:"ready,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Signal) Reset() {
+	*x = Signal{}
+	mi := &file_chancery_delivery_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Signal) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Signal) ProtoMessage() {}
+
+func (x *Signal) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_delivery_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Signal.ProtoReflect.Descriptor instead.
+func (*Signal) Descriptor() ([]byte, []int) {
+	return file_chancery_delivery_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *Signal) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *Signal) GetContainer() string {
+	if x != nil {
+		return x.Container
+	}
+	return ""
+}
+
+func (x *Signal) GetContainerId() string {
+	if x != nil {
+		return x.ContainerId
+	}
+	return ""
+}
+
+func (x *Signal) GetVolumes() []string {
+	if x != nil {
+		return x.Volumes
+	}
+	return nil
+}
+
+func (x *Signal) GetReady() bool {
+	if x != nil {
+		return x.Ready
+	}
+	return false
+}
+
 // Origins says why the caller has its identities, by the paths of their SPIFFE IDs.
 type Origins struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -131,7 +217,7 @@ type Origins struct {
 
 func (x *Origins) Reset() {
 	*x = Origins{}
-	mi := &file_chancery_delivery_proto_msgTypes[1]
+	mi := &file_chancery_delivery_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -143,7 +229,7 @@ func (x *Origins) String() string {
 func (*Origins) ProtoMessage() {}
 
 func (x *Origins) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_delivery_proto_msgTypes[1]
+	mi := &file_chancery_delivery_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -156,7 +242,7 @@ func (x *Origins) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Origins.ProtoReflect.Descriptor instead.
 func (*Origins) Descriptor() ([]byte, []int) {
-	return file_chancery_delivery_proto_rawDescGZIP(), []int{1}
+	return file_chancery_delivery_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *Origins) GetRegistered() []string {
@@ -188,14 +274,19 @@ type AcknowledgeRequest struct {
 	// What crl.pem lacks, if a program has read that file; otherwise empty.
 	CrlGap string `protobuf:"bytes,10,opt,name=crl_gap,json=crlGap,proto3" json:"crl_gap,omitempty"`
 	// Set if the client is about to exit, and has neither written nor printed a key. Rotations then need not wait for it.
-	Discarded     bool `protobuf:"varint,11,opt,name=discarded,proto3" json:"discarded,omitempty"`
+	Discarded bool `protobuf:"varint,11,opt,name=discarded,proto3" json:"discarded,omitempty"`
+	// Set if unconfirmed says why a pod cannot get its signal, and the pod's owner must correct that.
+	Unsignaled bool `protobuf:"varint,12,opt,name=unsignaled,proto3" json:"unsignaled,omitempty"`
+	// The process in the writer's pid file, in the writer's PID namespace. It is 0 without --pid-file, and -1 if that
+	// file names none.
+	ProgramPid    int32 `protobuf:"varint,13,opt,name=program_pid,json=programPid,proto3" json:"program_pid,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *AcknowledgeRequest) Reset() {
 	*x = AcknowledgeRequest{}
-	mi := &file_chancery_delivery_proto_msgTypes[2]
+	mi := &file_chancery_delivery_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -207,7 +298,7 @@ func (x *AcknowledgeRequest) String() string {
 func (*AcknowledgeRequest) ProtoMessage() {}
 
 func (x *AcknowledgeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_delivery_proto_msgTypes[2]
+	mi := &file_chancery_delivery_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -220,7 +311,7 @@ func (x *AcknowledgeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcknowledgeRequest.ProtoReflect.Descriptor instead.
 func (*AcknowledgeRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_delivery_proto_rawDescGZIP(), []int{2}
+	return file_chancery_delivery_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *AcknowledgeRequest) GetReceipt() string {
@@ -279,6 +370,20 @@ func (x *AcknowledgeRequest) GetDiscarded() bool {
 	return false
 }
 
+func (x *AcknowledgeRequest) GetUnsignaled() bool {
+	if x != nil {
+		return x.Unsignaled
+	}
+	return false
+}
+
+func (x *AcknowledgeRequest) GetProgramPid() int32 {
+	if x != nil {
+		return x.ProgramPid
+	}
+	return 0
+}
+
 type AcknowledgeResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -287,7 +392,7 @@ type AcknowledgeResponse struct {
 
 func (x *AcknowledgeResponse) Reset() {
 	*x = AcknowledgeResponse{}
-	mi := &file_chancery_delivery_proto_msgTypes[3]
+	mi := &file_chancery_delivery_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -299,7 +404,7 @@ func (x *AcknowledgeResponse) String() string {
 func (*AcknowledgeResponse) ProtoMessage() {}
 
 func (x *AcknowledgeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_delivery_proto_msgTypes[3]
+	mi := &file_chancery_delivery_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -312,7 +417,7 @@ func (x *AcknowledgeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcknowledgeResponse.ProtoReflect.Descriptor instead.
 func (*AcknowledgeResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_delivery_proto_rawDescGZIP(), []int{3}
+	return file_chancery_delivery_proto_rawDescGZIP(), []int{4}
 }
 
 type ReloadingRequest struct {
@@ -324,7 +429,7 @@ type ReloadingRequest struct {
 
 func (x *ReloadingRequest) Reset() {
 	*x = ReloadingRequest{}
-	mi := &file_chancery_delivery_proto_msgTypes[4]
+	mi := &file_chancery_delivery_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -336,7 +441,7 @@ func (x *ReloadingRequest) String() string {
 func (*ReloadingRequest) ProtoMessage() {}
 
 func (x *ReloadingRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_delivery_proto_msgTypes[4]
+	mi := &file_chancery_delivery_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -349,7 +454,7 @@ func (x *ReloadingRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReloadingRequest.ProtoReflect.Descriptor instead.
 func (*ReloadingRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_delivery_proto_rawDescGZIP(), []int{4}
+	return file_chancery_delivery_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *ReloadingRequest) GetTimeoutSeconds() uint32 {
@@ -367,7 +472,7 @@ type ReloadingResponse struct {
 
 func (x *ReloadingResponse) Reset() {
 	*x = ReloadingResponse{}
-	mi := &file_chancery_delivery_proto_msgTypes[5]
+	mi := &file_chancery_delivery_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -379,7 +484,7 @@ func (x *ReloadingResponse) String() string {
 func (*ReloadingResponse) ProtoMessage() {}
 
 func (x *ReloadingResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_delivery_proto_msgTypes[5]
+	mi := &file_chancery_delivery_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -392,7 +497,79 @@ func (x *ReloadingResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReloadingResponse.ProtoReflect.Descriptor instead.
 func (*ReloadingResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_delivery_proto_rawDescGZIP(), []int{5}
+	return file_chancery_delivery_proto_rawDescGZIP(), []int{6}
+}
+
+type GoodbyeRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GoodbyeRequest) Reset() {
+	*x = GoodbyeRequest{}
+	mi := &file_chancery_delivery_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GoodbyeRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GoodbyeRequest) ProtoMessage() {}
+
+func (x *GoodbyeRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_delivery_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GoodbyeRequest.ProtoReflect.Descriptor instead.
+func (*GoodbyeRequest) Descriptor() ([]byte, []int) {
+	return file_chancery_delivery_proto_rawDescGZIP(), []int{7}
+}
+
+type GoodbyeResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GoodbyeResponse) Reset() {
+	*x = GoodbyeResponse{}
+	mi := &file_chancery_delivery_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GoodbyeResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GoodbyeResponse) ProtoMessage() {}
+
+func (x *GoodbyeResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_delivery_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GoodbyeResponse.ProtoReflect.Descriptor instead.
+func (*GoodbyeResponse) Descriptor() ([]byte, []int) {
+	return file_chancery_delivery_proto_rawDescGZIP(), []int{8}
 }
 
 type FetchCRLsRequest struct {
@@ -406,7 +583,7 @@ type FetchCRLsRequest struct {
 
 func (x *FetchCRLsRequest) Reset() {
 	*x = FetchCRLsRequest{}
-	mi := &file_chancery_delivery_proto_msgTypes[6]
+	mi := &file_chancery_delivery_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -418,7 +595,7 @@ func (x *FetchCRLsRequest) String() string {
 func (*FetchCRLsRequest) ProtoMessage() {}
 
 func (x *FetchCRLsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_delivery_proto_msgTypes[6]
+	mi := &file_chancery_delivery_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -431,7 +608,7 @@ func (x *FetchCRLsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FetchCRLsRequest.ProtoReflect.Descriptor instead.
 func (*FetchCRLsRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_delivery_proto_rawDescGZIP(), []int{6}
+	return file_chancery_delivery_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *FetchCRLsRequest) GetReceipt() string {
@@ -466,7 +643,7 @@ type FetchCRLsResponse struct {
 
 func (x *FetchCRLsResponse) Reset() {
 	*x = FetchCRLsResponse{}
-	mi := &file_chancery_delivery_proto_msgTypes[7]
+	mi := &file_chancery_delivery_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -478,7 +655,7 @@ func (x *FetchCRLsResponse) String() string {
 func (*FetchCRLsResponse) ProtoMessage() {}
 
 func (x *FetchCRLsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_delivery_proto_msgTypes[7]
+	mi := &file_chancery_delivery_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -491,7 +668,7 @@ func (x *FetchCRLsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FetchCRLsResponse.ProtoReflect.Descriptor instead.
 func (*FetchCRLsResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_delivery_proto_rawDescGZIP(), []int{7}
+	return file_chancery_delivery_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *FetchCRLsResponse) GetCrls() [][]byte {
@@ -539,7 +716,7 @@ type ReportVolumesRequest struct {
 
 func (x *ReportVolumesRequest) Reset() {
 	*x = ReportVolumesRequest{}
-	mi := &file_chancery_delivery_proto_msgTypes[8]
+	mi := &file_chancery_delivery_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -551,7 +728,7 @@ func (x *ReportVolumesRequest) String() string {
 func (*ReportVolumesRequest) ProtoMessage() {}
 
 func (x *ReportVolumesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_delivery_proto_msgTypes[8]
+	mi := &file_chancery_delivery_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -564,7 +741,7 @@ func (x *ReportVolumesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportVolumesRequest.ProtoReflect.Descriptor instead.
 func (*ReportVolumesRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_delivery_proto_rawDescGZIP(), []int{8}
+	return file_chancery_delivery_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ReportVolumesRequest) GetPods() map[string]uint32 {
@@ -582,7 +759,7 @@ type ReportVolumesResponse struct {
 
 func (x *ReportVolumesResponse) Reset() {
 	*x = ReportVolumesResponse{}
-	mi := &file_chancery_delivery_proto_msgTypes[9]
+	mi := &file_chancery_delivery_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -594,7 +771,7 @@ func (x *ReportVolumesResponse) String() string {
 func (*ReportVolumesResponse) ProtoMessage() {}
 
 func (x *ReportVolumesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_delivery_proto_msgTypes[9]
+	mi := &file_chancery_delivery_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -607,14 +784,14 @@ func (x *ReportVolumesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportVolumesResponse.ProtoReflect.Descriptor instead.
 func (*ReportVolumesResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_delivery_proto_rawDescGZIP(), []int{9}
+	return file_chancery_delivery_proto_rawDescGZIP(), []int{12}
 }
 
 var File_chancery_delivery_proto protoreflect.FileDescriptor
 
 const file_chancery_delivery_proto_rawDesc = "" +
 	"\n" +
-	"\x17chancery_delivery.proto\x12\vchancery.v1\"\xe3\x01\n" +
+	"\x17chancery_delivery.proto\x12\vchancery.v1\"\x92\x02\n" +
 	"\x0fDeliveryDetails\x12\x1a\n" +
 	"\areceipt\x18ц\x03 \x01(\tR\areceipt\x12%\n" +
 	"\rlocal_domains\x18҆\x03 \x03(\tR\flocalDomains\x12\x1d\n" +
@@ -622,12 +799,19 @@ const file_chancery_delivery_proto_rawDesc = "" +
 	"\apod_uid\x18Ԇ\x03 \x01(\tR\x06podUid\x12!\n" +
 	"\vcrl_version\x18Ն\x03 \x01(\tR\n" +
 	"crlVersion\x120\n" +
-	"\aorigins\x18ֆ\x03 \x01(\v2\x14.chancery.v1.OriginsR\aorigins\"C\n" +
+	"\aorigins\x18ֆ\x03 \x01(\v2\x14.chancery.v1.OriginsR\aorigins\x12-\n" +
+	"\x06signal\x18׆\x03 \x01(\v2\x13.chancery.v1.SignalR\x06signal\"\x8d\x01\n" +
+	"\x06Signal\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1c\n" +
+	"\tcontainer\x18\x02 \x01(\tR\tcontainer\x12!\n" +
+	"\fcontainer_id\x18\x03 \x01(\tR\vcontainerId\x12\x18\n" +
+	"\avolumes\x18\x04 \x03(\tR\avolumes\x12\x14\n" +
+	"\x05ready\x18\x05 \x01(\bR\x05ready\"C\n" +
 	"\aOrigins\x12\x1e\n" +
 	"\n" +
 	"registered\x18\x01 \x03(\tR\n" +
 	"registered\x12\x18\n" +
-	"\amachine\x18\x02 \x01(\tR\amachine\"\xf1\x01\n" +
+	"\amachine\x18\x02 \x01(\tR\amachine\"\xb2\x02\n" +
 	"\x12AcknowledgeRequest\x12\x18\n" +
 	"\areceipt\x18\x01 \x01(\tR\areceipt\x12\x14\n" +
 	"\x05error\x18\x02 \x01(\tR\x05error\x12 \n" +
@@ -638,11 +822,18 @@ const file_chancery_delivery_proto_rawDesc = "" +
 	"short_crls\x18\x06 \x01(\tR\tshortCrls\x12\x17\n" +
 	"\acrl_gap\x18\n" +
 	" \x01(\tR\x06crlGap\x12\x1c\n" +
-	"\tdiscarded\x18\v \x01(\bR\tdiscarded\"\x15\n" +
+	"\tdiscarded\x18\v \x01(\bR\tdiscarded\x12\x1e\n" +
+	"\n" +
+	"unsignaled\x18\f \x01(\bR\n" +
+	"unsignaled\x12\x1f\n" +
+	"\vprogram_pid\x18\r \x01(\x05R\n" +
+	"programPid\"\x15\n" +
 	"\x13AcknowledgeResponse\";\n" +
 	"\x10ReloadingRequest\x12'\n" +
 	"\x0ftimeout_seconds\x18\x01 \x01(\rR\x0etimeoutSeconds\"\x13\n" +
-	"\x11ReloadingResponse\"I\n" +
+	"\x11ReloadingResponse\"\x10\n" +
+	"\x0eGoodbyeRequest\"\x11\n" +
+	"\x0fGoodbyeResponse\"I\n" +
 	"\x10FetchCRLsRequest\x12\x18\n" +
 	"\areceipt\x18\x01 \x01(\tR\areceipt\x12\x1b\n" +
 	"\tmax_bytes\x18\x02 \x01(\x03R\bmaxBytes\"\x9a\x01\n" +
@@ -657,10 +848,11 @@ const file_chancery_delivery_proto_rawDesc = "" +
 	"\tPodsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\"\x17\n" +
-	"\x15ReportVolumesResponse2\xcc\x02\n" +
+	"\x15ReportVolumesResponse2\x92\x03\n" +
 	"\bDelivery\x12P\n" +
 	"\vAcknowledge\x12\x1f.chancery.v1.AcknowledgeRequest\x1a .chancery.v1.AcknowledgeResponse\x12J\n" +
-	"\tReloading\x12\x1d.chancery.v1.ReloadingRequest\x1a\x1e.chancery.v1.ReloadingResponse\x12J\n" +
+	"\tReloading\x12\x1d.chancery.v1.ReloadingRequest\x1a\x1e.chancery.v1.ReloadingResponse\x12D\n" +
+	"\aGoodbye\x12\x1b.chancery.v1.GoodbyeRequest\x1a\x1c.chancery.v1.GoodbyeResponse\x12J\n" +
 	"\tFetchCRLs\x12\x1d.chancery.v1.FetchCRLsRequest\x1a\x1e.chancery.v1.FetchCRLsResponse\x12V\n" +
 	"\rReportVolumes\x12!.chancery.v1.ReportVolumesRequest\x1a\".chancery.v1.ReportVolumesResponseB3Z1github.com/chancery-project/chancery/api/deliveryb\x06proto3"
 
@@ -676,36 +868,42 @@ func file_chancery_delivery_proto_rawDescGZIP() []byte {
 	return file_chancery_delivery_proto_rawDescData
 }
 
-var file_chancery_delivery_proto_msgTypes = make([]protoimpl.MessageInfo, 11)
+var file_chancery_delivery_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
 var file_chancery_delivery_proto_goTypes = []any{
 	(*DeliveryDetails)(nil),       // 0: chancery.v1.DeliveryDetails
-	(*Origins)(nil),               // 1: chancery.v1.Origins
-	(*AcknowledgeRequest)(nil),    // 2: chancery.v1.AcknowledgeRequest
-	(*AcknowledgeResponse)(nil),   // 3: chancery.v1.AcknowledgeResponse
-	(*ReloadingRequest)(nil),      // 4: chancery.v1.ReloadingRequest
-	(*ReloadingResponse)(nil),     // 5: chancery.v1.ReloadingResponse
-	(*FetchCRLsRequest)(nil),      // 6: chancery.v1.FetchCRLsRequest
-	(*FetchCRLsResponse)(nil),     // 7: chancery.v1.FetchCRLsResponse
-	(*ReportVolumesRequest)(nil),  // 8: chancery.v1.ReportVolumesRequest
-	(*ReportVolumesResponse)(nil), // 9: chancery.v1.ReportVolumesResponse
-	nil,                           // 10: chancery.v1.ReportVolumesRequest.PodsEntry
+	(*Signal)(nil),                // 1: chancery.v1.Signal
+	(*Origins)(nil),               // 2: chancery.v1.Origins
+	(*AcknowledgeRequest)(nil),    // 3: chancery.v1.AcknowledgeRequest
+	(*AcknowledgeResponse)(nil),   // 4: chancery.v1.AcknowledgeResponse
+	(*ReloadingRequest)(nil),      // 5: chancery.v1.ReloadingRequest
+	(*ReloadingResponse)(nil),     // 6: chancery.v1.ReloadingResponse
+	(*GoodbyeRequest)(nil),        // 7: chancery.v1.GoodbyeRequest
+	(*GoodbyeResponse)(nil),       // 8: chancery.v1.GoodbyeResponse
+	(*FetchCRLsRequest)(nil),      // 9: chancery.v1.FetchCRLsRequest
+	(*FetchCRLsResponse)(nil),     // 10: chancery.v1.FetchCRLsResponse
+	(*ReportVolumesRequest)(nil),  // 11: chancery.v1.ReportVolumesRequest
+	(*ReportVolumesResponse)(nil), // 12: chancery.v1.ReportVolumesResponse
+	nil,                           // 13: chancery.v1.ReportVolumesRequest.PodsEntry
 }
 var file_chancery_delivery_proto_depIdxs = []int32{
-	1,  // 0: chancery.v1.DeliveryDetails.origins:type_name -> chancery.v1.Origins
-	10, // 1: chancery.v1.ReportVolumesRequest.pods:type_name -> chancery.v1.ReportVolumesRequest.PodsEntry
-	2,  // 2: chancery.v1.Delivery.Acknowledge:input_type -> chancery.v1.AcknowledgeRequest
-	4,  // 3: chancery.v1.Delivery.Reloading:input_type -> chancery.v1.ReloadingRequest
-	6,  // 4: chancery.v1.Delivery.FetchCRLs:input_type -> chancery.v1.FetchCRLsRequest
-	8,  // 5: chancery.v1.Delivery.ReportVolumes:input_type -> chancery.v1.ReportVolumesRequest
-	3,  // 6: chancery.v1.Delivery.Acknowledge:output_type -> chancery.v1.AcknowledgeResponse
-	5,  // 7: chancery.v1.Delivery.Reloading:output_type -> chancery.v1.ReloadingResponse
-	7,  // 8: chancery.v1.Delivery.FetchCRLs:output_type -> chancery.v1.FetchCRLsResponse
-	9,  // 9: chancery.v1.Delivery.ReportVolumes:output_type -> chancery.v1.ReportVolumesResponse
-	6,  // [6:10] is the sub-list for method output_type
-	2,  // [2:6] is the sub-list for method input_type
-	2,  // [2:2] is the sub-list for extension type_name
-	2,  // [2:2] is the sub-list for extension extendee
-	0,  // [0:2] is the sub-list for field type_name
+	2,  // 0: chancery.v1.DeliveryDetails.origins:type_name -> chancery.v1.Origins
+	1,  // 1: chancery.v1.DeliveryDetails.signal:type_name -> chancery.v1.Signal
+	13, // 2: chancery.v1.ReportVolumesRequest.pods:type_name -> chancery.v1.ReportVolumesRequest.PodsEntry
+	3,  // 3: chancery.v1.Delivery.Acknowledge:input_type -> chancery.v1.AcknowledgeRequest
+	5,  // 4: chancery.v1.Delivery.Reloading:input_type -> chancery.v1.ReloadingRequest
+	7,  // 5: chancery.v1.Delivery.Goodbye:input_type -> chancery.v1.GoodbyeRequest
+	9,  // 6: chancery.v1.Delivery.FetchCRLs:input_type -> chancery.v1.FetchCRLsRequest
+	11, // 7: chancery.v1.Delivery.ReportVolumes:input_type -> chancery.v1.ReportVolumesRequest
+	4,  // 8: chancery.v1.Delivery.Acknowledge:output_type -> chancery.v1.AcknowledgeResponse
+	6,  // 9: chancery.v1.Delivery.Reloading:output_type -> chancery.v1.ReloadingResponse
+	8,  // 10: chancery.v1.Delivery.Goodbye:output_type -> chancery.v1.GoodbyeResponse
+	10, // 11: chancery.v1.Delivery.FetchCRLs:output_type -> chancery.v1.FetchCRLsResponse
+	12, // 12: chancery.v1.Delivery.ReportVolumes:output_type -> chancery.v1.ReportVolumesResponse
+	8,  // [8:13] is the sub-list for method output_type
+	3,  // [3:8] is the sub-list for method input_type
+	3,  // [3:3] is the sub-list for extension type_name
+	3,  // [3:3] is the sub-list for extension extendee
+	0,  // [0:3] is the sub-list for field type_name
 }
 
 func init() { file_chancery_delivery_proto_init() }
@@ -719,7 +917,7 @@ func file_chancery_delivery_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_chancery_delivery_proto_rawDesc), len(file_chancery_delivery_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   11,
+			NumMessages:   14,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -26,6 +26,7 @@ const _ = grpc.SupportPackageIsVersion9
 const (
 	Delivery_Acknowledge_FullMethodName   = "/chancery.v1.Delivery/Acknowledge"
 	Delivery_Reloading_FullMethodName     = "/chancery.v1.Delivery/Reloading"
+	Delivery_Goodbye_FullMethodName       = "/chancery.v1.Delivery/Goodbye"
 	Delivery_FetchCRLs_FullMethodName     = "/chancery.v1.Delivery/FetchCRLs"
 	Delivery_ReportVolumes_FullMethodName = "/chancery.v1.Delivery/ReportVolumes"
 )
@@ -42,6 +43,9 @@ type DeliveryClient interface {
 	// Reloading announces that the calling process has written its files, and now reloads its program. Until the
 	// timeout, its missing acknowledgment is no fault.
 	Reloading(ctx context.Context, in *ReloadingRequest, opts ...grpc.CallOption) (*ReloadingResponse, error)
+	// Goodbye announces that the calling process stops on purpose. A writer promises this call with the header
+	// "chancery-says-goodbye: true". If its stream ends without the call, it has died.
+	Goodbye(ctx context.Context, in *GoodbyeRequest, opts ...grpc.CallOption) (*GoodbyeResponse, error)
 	// FetchCRLs returns the CRLs that DeliveryDetails.crl_version stands for. It fails as Acknowledge does.
 	FetchCRLs(ctx context.Context, in *FetchCRLsRequest, opts ...grpc.CallOption) (*FetchCRLsResponse, error)
 	// ReportVolumes replaces the list of the node's volumes. Only the CSI driver in the agent's pod may call it.
@@ -70,6 +74,16 @@ func (c *deliveryClient) Reloading(ctx context.Context, in *ReloadingRequest, op
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(ReloadingResponse)
 	err := c.cc.Invoke(ctx, Delivery_Reloading_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *deliveryClient) Goodbye(ctx context.Context, in *GoodbyeRequest, opts ...grpc.CallOption) (*GoodbyeResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(GoodbyeResponse)
+	err := c.cc.Invoke(ctx, Delivery_Goodbye_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -108,6 +122,9 @@ type DeliveryServer interface {
 	// Reloading announces that the calling process has written its files, and now reloads its program. Until the
 	// timeout, its missing acknowledgment is no fault.
 	Reloading(context.Context, *ReloadingRequest) (*ReloadingResponse, error)
+	// Goodbye announces that the calling process stops on purpose. A writer promises this call with the header
+	// "chancery-says-goodbye: true". If its stream ends without the call, it has died.
+	Goodbye(context.Context, *GoodbyeRequest) (*GoodbyeResponse, error)
 	// FetchCRLs returns the CRLs that DeliveryDetails.crl_version stands for. It fails as Acknowledge does.
 	FetchCRLs(context.Context, *FetchCRLsRequest) (*FetchCRLsResponse, error)
 	// ReportVolumes replaces the list of the node's volumes. Only the CSI driver in the agent's pod may call it.
@@ -127,6 +144,9 @@ func (UnimplementedDeliveryServer) Acknowledge(context.Context, *AcknowledgeRequ
 }
 func (UnimplementedDeliveryServer) Reloading(context.Context, *ReloadingRequest) (*ReloadingResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Reloading not implemented")
+}
+func (UnimplementedDeliveryServer) Goodbye(context.Context, *GoodbyeRequest) (*GoodbyeResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Goodbye not implemented")
 }
 func (UnimplementedDeliveryServer) FetchCRLs(context.Context, *FetchCRLsRequest) (*FetchCRLsResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method FetchCRLs not implemented")
@@ -191,6 +211,24 @@ func _Delivery_Reloading_Handler(srv interface{}, ctx context.Context, dec func(
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Delivery_Goodbye_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(GoodbyeRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(DeliveryServer).Goodbye(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Delivery_Goodbye_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(DeliveryServer).Goodbye(ctx, req.(*GoodbyeRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Delivery_FetchCRLs_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(FetchCRLsRequest)
 	if err := dec(in); err != nil {
@@ -241,6 +279,10 @@ var Delivery_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Reloading",
 			Handler:    _Delivery_Reloading_Handler,
+		},
+		{
+			MethodName: "Goodbye",
+			Handler:    _Delivery_Goodbye_Handler,
 		},
 		{
 			MethodName: "FetchCRLs",

@@ -8,6 +8,9 @@ import (
 // Header is the gRPC header that a client sets to "true" to opt in.
 const Header = "chancery-acknowledge"
 
+// GoodbyeHeader is the gRPC header that a running writer sets to "true", to promise a call of Goodbye when it stops.
+const GoodbyeHeader = "chancery-says-goodbye"
+
 // Attach adds details to a response.
 func Attach(r proto.Message, d *DeliveryDetails) error {
 	data, err := proto.Marshal(d)

@@ -18,6 +18,9 @@ const (
 	gateAllFailures = "all failures" // accepts later failures too
 )
 
+// restartFailed begins the description of a failed restart.
+const restartFailed = "a restart has failed for "
+
 // failureRule pauses a planned rotation when a program that worked begins to fail. The gates show only that roots and
 // certificates were delivered, so without the pause it would go on to remove the way back.
 type failureRule struct {
@@ -62,15 +65,15 @@ func (fr *failureRule) failure() string {
 		}
 	}
 	if fr.restarts != nil {
-		if failed, what := fr.restarts.Failure(fr.rotation, fr.now); !failed.Before(after) {
-			return what
+		if failed, what := fr.restarts.Failure(fr.rotation, fr.now); what != "" && !failed.Before(after) {
+			return restartFailed + what
 		}
 	}
 	return ""
 }
 
-// mustGoOn returns why failures cannot keep the rotation paused, or "".
-func (fr *failureRule) mustGoOn() string {
+// mustGoOn returns why a failure cannot keep the rotation paused, or "".
+func (fr *failureRule) mustGoOn(failure string) string {
 	r := fr.rotation
 	from := fr.state.Succession().Predecessor()
 	switch {
@@ -78,6 +81,8 @@ func (fr *failureRule) mustGoOn() string {
 		return "the old root has to be removed"
 	case r.Back:
 		return "it was rolled back"
+	case r.Phase == document.PhaseRetire && strings.HasPrefix(failure, restartFailed): // a pause spares the other pods
+		return ""
 	case r.Phase == document.PhaseRetire || from == nil:
 		return "the old issuer is gone"
 	case fr.state.Parent != nil && r.Kind == document.KindRoot && fr.state.Parent.Root(r.FromRoot) == nil:
@@ -93,12 +98,12 @@ func (fr *failureRule) mustGoOn() string {
 func (fr *failureRule) apply(s *document.DomainState) []Action {
 	r := s.Rotation
 	failure := fr.failure()
-	whyGoOn := fr.mustGoOn()
+	whyGoOn := fr.mustGoOn(cmp.Or(r.PausedFor(), failure))
 	switch pausedForFailure := r.PausedFor() != ""; {
 	case r.Paused == nil && failure != "" && whyGoOn == "" && r.Phase != document.PhasePrepare:
 		r.Paused = new(fr.now.UTC())
 		r.PausedBy = document.ActorFailures + ": " + failure
-		r.Held = r.HasSigned() && !s.Succession().KeepsIssuerKey()
+		r.Held = r.HasSigned() && r.Phase != document.PhaseRetire && !s.Succession().KeepsIssuerKey()
 		fr.transition.extendNotBefore(s)
 		return []Action{newEvent(fr.rotation, "paused in phase %s, because %s", r.Phase, failure)}
 	case pausedForFailure && whyGoOn != "":

@@ -4,8 +4,10 @@ import (
 	"errors"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/document/wait"
 )
 
 func TestRestartsGate(t *testing.T) {
@@ -46,5 +48,57 @@ func TestRestartsGate(t *testing.T) {
 		if restartsGate(in).Name != "" {
 			t.Error("an issuer rotation waits for restarts")
 		}
+	}
+}
+
+// fakeRestarts is evidence about pods that does not change.
+type fakeRestarts struct {
+	report RestartsReport
+	failed time.Time
+}
+
+func (f *fakeRestarts) Report(*document.DomainState, time.Time) RestartsReport { return f.report }
+
+func (f *fakeRestarts) Failure(*document.Rotation, time.Time) (time.Time, string) {
+	return f.failed, "Deployment a/web"
+}
+
+// A pause in retire cannot bring the old root back, but it keeps further pods from being evicted.
+func TestAFailedRestartPausesRetire(t *testing.T) {
+	now := time.Now()
+	for _, c := range []struct {
+		rotation document.Rotation
+		pauses   bool
+	}{
+		{document.Rotation{Reason: document.ReasonRequested}, true},
+		{document.Rotation{Reason: document.ReasonRequested, Back: true}, false},
+		{document.Rotation{Reason: document.ReasonCompromised}, false},
+	} {
+		r := &c.rotation
+		r.Kind, r.Phase, r.Started = document.KindRoot, document.PhaseRetire, now.Add(-time.Hour)
+		s := &document.DomainState{Rotation: r}
+		restarts := &fakeRestarts{failed: now}
+		in := &phaseInput{doc: document.New(), state: s, rotation: r, now: now, evidence: Evidence{Restarts: restarts}}
+		newFailureRule(in).apply(s)
+		restarts.failed = time.Time{} // as for a new leader
+		if newFailureRule(in).apply(s); (r.Paused != nil) != c.pauses || r.Held {
+			t.Errorf("got %+v", r)
+		}
+	}
+}
+
+// The gate leaves a proxy whose pod has asked for restarts to that evidence.
+func TestAskingPodsAreCountedOnce(t *testing.T) {
+	r := &document.Rotation{Kind: document.KindRoot, Phase: document.PhaseDistribute, FromRoot: "old", ToRoot: "new"}
+	in := &phaseInput{rotation: r, state: &document.DomainState{Rotation: r}}
+	in.evidence.LinkerdTrust = func() ([]LinkerdTrust, error) {
+		return []LinkerdTrust{{Namespace: "a", Name: "asks", Roots: []string{"old"}},
+			{Namespace: "a", Name: "other", Roots: []string{"old"}}}, nil
+	}
+	in.evidence.Restarts = &fakeRestarts{report: RestartsReport{
+		Total: 1, Lagging: 1, Waits: []wait.Wait{{Why: "restarting"}}, Covered: map[string]bool{"a/asks": true},
+	}}
+	if g := restartsGate(in); g.Passed || g.Have != 0 || g.Want != 2 || len(g.Waiting) != 2 {
+		t.Errorf("got %+v", g)
 	}
 }

@@ -22,8 +22,8 @@ import (
 // The intervals between passes, while pods have needs and otherwise. A signal starts a pass sooner.
 const busyEvery, idleEvery = time.Second, 10 * time.Second
 
-// maxAttempts bounds the owners that one pass asks the API server about.
-const maxAttempts = 20
+// These bound the owners that one pass asks the API server about: those whose turn it is, and others.
+const maxAttempts, maxPreviews = 20, 2
 
 // Options configures a Controller.
 type Options struct {
@@ -99,19 +99,34 @@ func (k *Controller) reconcile(ctx context.Context, now time.Time) (busy bool) {
 			free--
 		}
 	}
-	for i, next := range k.queue(s, running) {
-		// A slow API server must not let the survey grow old.
-		if free <= 0 || i == maxAttempts || time.Since(now) > busyEvery {
-			return true
+	queue := k.queue(s, running)
+	k.work(ctx, s, queue, running, free)
+	return busy || len(queue) > 0
+}
+
+// work evicts as many pods of the queue as there are free places. It tries a few further ones as dry runs, so that the
+// gate can tell a blocked owner from one that waits for its turn.
+func (k *Controller) work(ctx context.Context, s *survey, queue []candidate, running map[string]int, free int) {
+	attempts, previews := maxAttempts, maxPreviews
+	for _, c := range queue {
+		if attempts == 0 || time.Since(s.now) > maxLag { // a slow API server must not let the survey grow old
+			return
 		}
 		// A pod that is created while Linkerd's injector restarts may get no proxy.
-		awaitsInjector := next.pod.linkerd && next.namespace != s.linkerd.Namespace && running[s.linkerd.Namespace] > 0
-		if !awaitsInjector && k.attempt(ctx, s, next) {
-			running[next.namespace]++
+		awaitsInjector := c.pod.linkerd && c.namespace != s.linkerd.Namespace && running[s.linkerd.Namespace] > 0
+		if free <= 0 || awaitsInjector {
+			if x := k.progress.of(c.ownerKey); previews > 0 && (!x.checked || x.refusal != "") {
+				previews--
+				k.check(ctx, c)
+			}
+			continue
+		}
+		attempts--
+		if k.check(ctx, c) && k.evict(ctx, s, c) {
+			running[c.namespace]++
 			free--
 		}
 	}
-	return busy
 }
 
 // finish ends a restart if its owner is whole again, and reports whether it did.
@@ -128,7 +143,7 @@ func (k *Controller) finish(ctx context.Context, o *owner, x ownerProgress, now 
 	case !now.Before(x.retry):
 		want, err := k.config.Cluster.Replicas(ctx, o.namespace, o.Owner)
 		whole = err == nil && o.size() >= want
-		k.progress.refuse(o.ownerKey, "", now)
+		k.progress.update(o.ownerKey, func(x *ownerProgress) { x.backOff(now) })
 	}
 	if whole {
 		k.progress.update(o.ownerKey, func(x *ownerProgress) { *x = ownerProgress{leaving: x.leaving} })
@@ -170,22 +185,25 @@ func (k *Controller) queue(s *survey, running map[string]int) (queue []candidate
 	return queue
 }
 
-// attempt evicts a pod, and reports whether it did. A replica that does not lead only finds out whether it could.
-func (k *Controller) attempt(ctx context.Context, s *survey, c candidate) bool {
+// check reports whether the pod's owner has all its pods, and the budgets allow the eviction.
+func (k *Controller) check(ctx context.Context, c candidate) bool {
+	why := k.checkSize(ctx, c)
+	if why == "" {
+		why = refusalOf(k.config.Cluster.Evict(ctx, c.pod.Pod, true))
+	}
+	k.progress.tried(c.ownerKey, why, time.Now())
+	return why == ""
+}
+
+// evict begins a pod's restart, and reports whether it did. A replica that does not lead assumes that the leader has.
+func (k *Controller) evict(ctx context.Context, s *survey, c candidate) bool {
+	if !k.config.Replica.IsLeader() {
+		return true
+	}
 	cluster := k.config.Cluster
 	pod := c.pod.Pod
 
-	// 1. The owner must have all its pods, and the budgets must allow the eviction.
-	why := k.checkSize(ctx, c)
-	if why == "" {
-		why = refusalOf(cluster.Evict(ctx, pod, true))
-	}
-	if why != "" || !k.config.Replica.IsLeader() {
-		k.progress.refuse(c.ownerKey, why, time.Now())
-		return why == ""
-	}
-
-	// 2. Audit before effect.
+	// 1. Audit before effect.
 	message := "because it " + c.need.why
 	if r := s.running(); r != nil && c.need == c.pod.rotation {
 		message = fmt.Sprintf("for phase %s of rotation %s, %s", r.Phase, r.ID, message)
@@ -194,14 +212,14 @@ func (k *Controller) attempt(ctx context.Context, s *survey, c candidate) bool {
 		Actor: audit.ServerActor(k.config.Replica.ReplicaName()), Detail: "evict pod " + pod.Key() + " " + message,
 	})
 	if err != nil {
-		k.progress.refuse(c.ownerKey, "the audit log cannot be written", time.Now())
+		k.progress.tried(c.ownerKey, "the audit log cannot be written", time.Now())
 		return false
 	}
 
-	// 3. Evict. If the answer is lost, the next pass sees the pod leave.
+	// 2. Evict. If the answer is lost, the next pass sees the pod leave.
 	if why := refusalOf(cluster.Evict(ctx, pod, false)); why != "" {
 		k.config.Logger.Warn("a pod was not evicted; retrying", "pod", pod.Key(), "reason", why)
-		k.progress.refuse(c.ownerKey, why, time.Now())
+		k.progress.tried(c.ownerKey, why, time.Now())
 		return false
 	}
 	r := restartOf(s, c.owner, c.pod)
@@ -209,7 +227,7 @@ func (k *Controller) attempt(ctx context.Context, s *survey, c candidate) bool {
 	k.progress.update(c.ownerKey, func(x *ownerProgress) { *x = k.progress.begin(r, time.Now()) })
 	k.config.Logger.Info("evicted a pod to restart it", "pod", pod.Key(), "reason", message)
 
-	// 4. Tell the pod's owner.
+	// 3. Tell the pod's owner.
 	if err := cluster.Announce(ctx, pod, "Chancery evicted this pod "+message); err != nil {
 		k.config.Logger.Warn("cannot create the Event of a restart", "pod", pod.Key(), "reason", err.Error())
 	}

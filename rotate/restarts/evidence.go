@@ -92,7 +92,7 @@ func latestFrom(all []*asking) (last time.Time) {
 func describe(s *survey, o *owner, lagging []*asking, x ownerProgress) (_ wait.Wait, progresses bool) {
 	toGo := text.Count(len(lagging), "pod") + " to restart"
 	if r := x.restart; r.hasFailed(s.now) {
-		return stuck(o, failureOf(r), "find the cause with `kubectl describe pod -n "+o.namespace+"`"), false
+		return stuck(o, "its restart has failed: "+r.String(), "find the cause with `kubectl describe pod -n "+o.namespace+"`"), false
 	} else if !r.began.IsZero() {
 		w := waitFor(o, fmt.Sprintf("replacing pod %s (%s); then %s", r.pod, r.lacks, toGo), "let it restart")
 		return w, !s.isTheft() || s.now.Sub(r.began) < stallTime
@@ -115,11 +115,6 @@ func describe(s *survey, o *owner, lagging []*asking, x ownerProgress) (_ wait.W
 	return waitFor(o, why, "let Chancery restart it"), a.obstacle == ""
 }
 
-// failureOf describes a restart that has exceeded the timeout.
-func failureOf(r restart) string {
-	return fmt.Sprintf("the restart of pod %s, at %s, has failed: %s", r.pod, text.Time(r.began), r.lacks)
-}
-
 // stuck returns the wait for an owner that needs action.
 func stuck(o *owner, why, remedy string) wait.Wait {
 	w := waitFor(o, statusrecord.NeedsAction+why, remedy)
@@ -137,7 +132,7 @@ func (e *Evidence) Failure(r *document.Rotation, now time.Time) (latest time.Tim
 	for key, x := range e.progress.all() {
 		if x.restart.rotation == r.ID && x.restart.hasFailed(now) && x.restart.deadline.After(latest) {
 			latest = x.restart.deadline
-			what = key.String() + ": " + failureOf(x.restart)
+			what = key.String() + ": " + x.restart.String()
 		}
 	}
 	return latest, what

@@ -44,7 +44,7 @@ func (e *Evidence) Problems() []health.Finding {
 	}
 	for _, key := range slices.SortedFunc(maps.Keys(all), compareKeys) {
 		if r := all[key].restart; s.err == nil && r.hasFailed(s.now) {
-			blocked = append(blocked, key.String()+": "+failureOf(r))
+			blocked = append(blocked, key.String()+": its restart has failed: "+r.String())
 		}
 	}
 	return append(ineffective("the annotation "+reload.Annotation, cases),

@@ -49,7 +49,8 @@ func (l loading) precedes(t time.Time) bool { return l.started.Before(t.Add(-clo
 
 // version is one content of a Secret.
 type version struct {
-	secret *certmanager.Secret // nil if it is unknown, or not of this CA
+	secret   *certmanager.Secret // nil if it is unknown, or not of this CA
+	revision int                 // of the Certificate, or 0
 	// It was stored between signed and stored. Both are zero if it is the oldest version that is remembered.
 	signed, stored time.Time
 }
@@ -65,7 +66,6 @@ func (h *secretHistory) current() version { return h.versions[len(h.versions)-1]
 
 // with returns the history after an observation of the Certificate. h is empty for the first one.
 func (h secretHistory) with(c *certmanager.Certificate, now time.Time) *secretHistory {
-	before := h.certificate
 	h.certificate = c
 	if len(h.versions) == 0 {
 		h.versions = []version{{}}
@@ -73,10 +73,10 @@ func (h secretHistory) with(c *certmanager.Certificate, now time.Time) *secretHi
 	last := h.current()
 	if s := c.Secret; s != nil && (last.secret == nil || last.secret.Serial.Cmp(s.Serial) != 0) {
 		h.versions = slices.Clip(h.versions)
-		if last.secret != nil && (before.UID != c.UID || before.Secret == nil || c.Revision != before.Revision+1) {
+		if last.secret != nil && c.Revision != last.revision+1 {
 			h.versions = append(h.versions, version{signed: last.stored, stored: s.Signed}) // some were missed
 		}
-		h.versions = append(h.versions, version{s, s.Signed, clock.Later(s.Signed, h.pending)})
+		h.versions = append(h.versions, version{s, c.Revision, s.Signed, clock.Later(s.Signed, h.pending)})
 	}
 	if extra := len(h.versions) - maxVersions; extra > 0 {
 		h.versions = append([]version{{}}, h.versions[extra+1:]...)
@@ -89,12 +89,10 @@ func (h secretHistory) with(c *certmanager.Certificate, now time.Time) *secretHi
 
 // mayHaveLoaded returns the versions, apart from the current one, that a container may have loaded.
 func (h *secretHistory) mayHaveLoaded(l loading) (all []version) {
-	current := h.current()
-	if h.certificate.Revision == 1 && len(h.versions) == 2 && !l.precedes(current.signed) {
-		return nil // the container waited for the Secret's first version
-	}
 	for i, v := range h.versions[:len(h.versions)-1] {
-		if !l.precedes(v.signed) && !l.follows(h.versions[i+1].stored) {
+		next := h.versions[i+1]
+		waited := next.revision == 1 && !l.precedes(next.signed) // for the Secret to be created
+		if !l.precedes(v.signed) && !l.follows(next.stored) && !waited {
 			all = append(all, v)
 		}
 	}

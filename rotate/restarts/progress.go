@@ -28,6 +28,11 @@ type restart struct {
 	lacks    string    // what keeps the owner from being whole
 }
 
+// String describes a restart that is not complete.
+func (r restart) String() string {
+	return "pod " + r.pod + " was evicted at " + text.Time(r.began) + ", and " + r.lacks
+}
+
 func (r restart) hasFailed(now time.Time) bool { return !r.began.IsZero() && now.After(r.deadline) }
 
 // ownerProgress is what a replica remembers of an owner.
@@ -35,11 +40,18 @@ type ownerProgress struct {
 	restart restart
 	leaving []restart // one for each pod that could be evicted next
 
+	checked bool      // its next eviction has been tried
 	refusal string    // why the last attempt failed, or ""
 	refused time.Time // when the refusals began
 	tries   int
 	retry   time.Time // when the API server is asked again
 	waiting time.Time // since when a pod has been due without a restart
+}
+
+// backOff schedules the next request about the owner.
+func (x *ownerProgress) backOff(now time.Time) {
+	x.retry = now.Add(retries.Delay(x.tries))
+	x.tries++
 }
 
 // progress remembers the restarts. It is in memory only, and safe for concurrent use.
@@ -151,14 +163,16 @@ func (p *progress) follow(x ownerProgress, o *owner, now time.Time) ownerProgres
 	return x
 }
 
-// refuse records why an attempt has failed, or with "" that it has not, and schedules the next.
-func (p *progress) refuse(key ownerKey, why string, now time.Time) {
+// tried records why an attempt has failed, or with "" that it has not.
+func (p *progress) tried(key ownerKey, refusal string, now time.Time) {
 	p.update(key, func(x *ownerProgress) {
 		if x.refusal == "" {
 			x.refused = now
 		}
-		x.refusal = why
-		x.retry = now.Add(retries.Delay(x.tries))
-		x.tries++
+		x.refusal = refusal
+		x.checked = true
+		if refusal != "" {
+			x.backOff(now)
+		}
 	})
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/kube/dataplane"
+	"github.com/chancery-project/chancery/kube/reload"
 	"github.com/chancery-project/chancery/kube/volumes"
 )
 
@@ -34,7 +35,7 @@ type PodState struct {
 	// Addresses are those of the pod and of NodeAgentPods, to recognize their unauthenticated requests.
 	Addresses []string
 
-	VolumeMistakes []string // mistakes in the pod's use of the CSI driver's volumes
+	VolumeMistakes []string // mistakes in the pod's use of the CSI driver's volumes, and of the annotation for reloads
 }
 
 // InspectPod describes a pod. It asks the API server too, because the watch does not have terminated pods.
@@ -57,7 +58,7 @@ func (in *Inspector) InspectPod(ctx context.Context, namespace, name string) Pod
 		p = w.podOf(o)
 		s.Phase = string(o.Status.Phase)
 		s.Addresses = addressesOf(o)
-		s.VolumeMistakes = volumes.Check(&o.Spec)
+		s.VolumeMistakes = append(volumes.Check(&o.Spec), reload.Check(o, "")...)
 		if dataplane.OfPod(nil, o.Annotations) != dataplane.Ztunnel {
 			s.NodeAgents = slices.DeleteFunc(s.NodeAgents, func(account string) bool {
 				return path.Base(account) == dataplane.ZtunnelAccount

@@ -132,7 +132,8 @@ func (v *Values) issuesCertificates() bool {
 func (v *Values) validates() bool {
 	policy, _ := v.Server.Config["policy"].(map[string]any)
 	_, listsClusters := policy["clusters"]
-	auto := v.Policy.Webhook == "auto" && ((v.Agent.Enabled && !listsClusters) || v.Mesh.Enabled || v.Kuma.InstallCRDs)
+	warns := (v.Agent.Enabled || v.Restarts.Enabled) && !listsClusters
+	auto := v.Policy.Webhook == "auto" && (warns || v.Mesh.Enabled || v.Kuma.InstallCRDs)
 	return v.Server.Enabled && v.Policy.Enabled && (v.Policy.Webhook == true || auto || v.Linkerd.Enabled)
 }
 

@@ -153,11 +153,15 @@ func (s *subjectCheck) checkPodIDs() {
 	}
 }
 
-// checkVolumes reports the mistakes in the pod's use of the CSI driver's volumes.
+// checkVolumes reports the mistakes in the pod's use of the CSI driver's volumes, and of the annotation for reloads.
 func (s *subjectCheck) checkVolumes() {
 	for _, mistake := range s.in.pod().GetVolumeMistakes() {
 		problem, fix, _ := strings.CutLast(mistake, "; ")
-		s.report.Add("volume", Problem, fix, "%s", problem)
+		topic := "volume"
+		if strings.HasPrefix(problem, "annotation ") {
+			topic = "reload"
+		}
+		s.report.Add(topic, Problem, fix, "%s", problem)
 	}
 }
 

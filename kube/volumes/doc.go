@@ -13,8 +13,8 @@
 // attribute files keeps the pod from starting. A socket under a subPath is lost when the agent restarts.
 //
 // The admission webhook warns in the servers' own cluster, outside kube-system. The API server sends it only pods and
-// workloads whose volume could have a mistake. If no server answers within 2 seconds, the object is admitted without a
-// warning.
+// workloads whose volume could have a mistake, and objects with the annotation of package reload. If no server answers
+// within 2 seconds, the object is admitted without a warning.
 //
 // # Volumes with files
 //

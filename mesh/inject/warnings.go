@@ -10,6 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/chancery-project/chancery/kube/names"
+	"github.com/chancery-project/chancery/kube/reload"
 	"github.com/chancery-project/chancery/policy/gateway"
 )
 
@@ -60,6 +61,7 @@ func warnings(pod *corev1.Pod) (all []string) {
 		includes := strings.Contains(key, "/include")
 		excludesNothing := (includes && value == "*") || (!includes && value == "")
 		switch {
+		case key == reload.Annotation: // reload.Check finds its mistakes, also in pods without a proxy
 		case equivalent != "" && !excludesNothing && pod.Annotations[equivalent] == "":
 			all = append(all, fmt.Sprintf("annotation %s has no effect; exclude traffic with %s", key, equivalent))
 		case names.AnnotationChecks[key] != nil && value != "":

@@ -63,8 +63,8 @@ func (l *layer) openPolicies(settings *linkerd.Settings, proxies clusters.Config
 		Linkerd: settings, Proxies: proxies, PodWatch: clusters.PodWatches(e.Clusters),
 		Clusters:  s.clusters.Besides(clusters.Config{}),
 		Authority: e.Authority, Certificate: e.Certificate, Domain: e.Domain, Aliases: e.Aliases,
-		Federated: e.Federated,
-		ActorOf:   access.ActorOf, RecordRead: e.RecordRead,
+		Federated: e.Federated, Restarts: e.Restarts,
+		ActorOf: access.ActorOf, RecordRead: e.RecordRead,
 		KeysFile: s.caches.keys, GoodFile: s.caches.policies, Logger: e.Logger, Metrics: e.Metrics,
 	}
 	if s.mesh != nil {

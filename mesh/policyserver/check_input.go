@@ -12,6 +12,7 @@ import (
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/yamldoc"
 	"github.com/chancery-project/chancery/kube/dataplane"
+	"github.com/chancery-project/chancery/kube/reload"
 	"github.com/chancery-project/chancery/kube/volumes"
 	"github.com/chancery-project/chancery/mesh/inject"
 	"github.com/chancery-project/chancery/policy"
@@ -79,7 +80,7 @@ func (in *CheckInput) addPod(o *corev1.Pod) {
 		_, name = dataplane.WorkloadOf(owners[0].Kind, owners[0].Name, o.Labels)
 	}
 	about := func(mistake string) string { return fmt.Sprintf("workload %s/%s: %s", o.Namespace, name, mistake) }
-	in.Warn(lint.Reading, collect.Map(volumes.Check(&o.Spec), about)...)
+	in.Warn(lint.Reading, collect.Map(append(volumes.Check(&o.Spec), reload.Check(o, "")...), about)...)
 	if by := dataplane.OfPod(o.Labels, o.Annotations); by == dataplane.None || by == dataplane.Injected {
 		in.Warn(lint.Ignored, collect.Map(inject.Review(o.Labels, o.Annotations), about)...)
 	}

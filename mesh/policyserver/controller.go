@@ -24,6 +24,7 @@ import (
 	"github.com/chancery-project/chancery/policy/linkerd"
 	"github.com/chancery-project/chancery/policy/parse"
 	"github.com/chancery-project/chancery/policy/percluster"
+	"github.com/chancery-project/chancery/rotate/restarts"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -59,6 +60,7 @@ type Env struct {
 	PodWatch  podwatch.Shared // optional
 	// Clusters are those whose objects the server may read. See ExportCheckInput.
 	Clusters []clusters.Config
+	Restarts restarts.Settings // where the servers may evict pods
 }
 
 // Controller assembles and runs the policies of a server. Sources pass their objects to the intake, and from those the

@@ -7,6 +7,7 @@ import (
 	exact "k8s.io/apimachinery/pkg/util/json"
 
 	"github.com/chancery-project/chancery/internal/yamldoc"
+	"github.com/chancery-project/chancery/kube/reload"
 	"github.com/chancery-project/chancery/kube/volumes"
 	"github.com/chancery-project/chancery/mesh/destinationrule"
 	"github.com/chancery-project/chancery/mesh/kuma"
@@ -30,7 +31,7 @@ type validator struct {
 
 // parse returns an object with its problems, and false if the webhook has nothing to say about it.
 func (v *validator) parse(data []byte, namespace string) (policy.Object, bool) {
-	if o, is := reviewWorkload(data); is {
+	if o, is := v.reviewWorkload(data, namespace); is {
 		return o, len(o.Warnings) > 0
 	}
 	// Without the group `linkerd`, Linkerd's kinds are left to another controller.
@@ -42,15 +43,19 @@ func (v *validator) parse(data []byte, namespace string) (policy.Object, bool) {
 	return parseKnown(p, data, "admission")
 }
 
-// reviewWorkload returns the warnings about the volumes of a pod or of its controller. It never has errors.
-func reviewWorkload(data []byte) (_ policy.Object, isWorkload bool) {
+// reviewWorkload returns the warnings about the volumes and reloads of a pod, of its controller or of its namespace. It
+// never has errors.
+func (v *validator) reviewWorkload(data []byte, namespace string) (_ policy.Object, isWorkload bool) {
 	var head metav1.PartialObjectMetadata
 	_ = exact.Unmarshal(data, &head) // after an error, the kind is empty and so not a workload's
-	if !workloads.Known(yamldoc.Document{APIVersion: head.APIVersion, Kind: head.Kind}) {
+	if head.APIVersion == "v1" && head.Kind == "Namespace" {
+		namespace = head.Name
+	} else if !workloads.Known(yamldoc.Document{APIVersion: head.APIVersion, Kind: head.Kind}) {
 		return policy.Object{}, false
 	}
 	o := policy.Object{Ref: policy.Ref{Kind: head.Kind, Name: cmp.Or(head.Name, head.GenerateName)}}
-	for _, mistake := range volumes.CheckObject(data) {
+	refusal := v.env.Restarts.Refusal(namespace)
+	for _, mistake := range append(volumes.CheckObject(data), reload.CheckObject(data, refusal)...) {
 		o.Warnings = append(o.Warnings, policy.Problem{Message: mistake})
 	}
 	return o, true

@@ -24,7 +24,8 @@ func TestMistakesWithAVolumeAreNamed(t *testing.T) {
 	k.Write(t, "server.yaml", fmt.Sprintf(`{trustDomain: cluster.local,
   listen: "127.0.0.1:0", metrics: "127.0.0.1:0", serverNames: [localhost], state: {sqlite: state.db},
   auditLog: audit.jsonl, clusters: [{name: c, issuer: %q, audiences: [chancery], kubeconfig: kubeconfig}],
-  policy: {clusters: [{name: c, status: none}], webhook: {listen: %q}}}`, k.Issuer, hook))
+  policy: {clusters: [{name: c, status: none}], webhook: {listen: %q}},
+  restarts: {namespaces: [default]}}`, k.Issuer, hook))
 	k.InitAuthority(t)
 	server := k.Start(t, "server", "server.yaml")
 
@@ -80,6 +81,8 @@ func TestMistakesWithAVolumeAreNamed(t *testing.T) {
 		t.Errorf("policy check of the cluster: %v: %s", err, out)
 	}
 
+	checkReloadWarnings(t, k)
+
 	// From here on, every call of the webhook fails.
 	server.Kill()
 	k.Create(t, object("Pod", "unwarned", subPath))
@@ -93,6 +96,8 @@ func TestMistakesWithAVolumeAreNamed(t *testing.T) {
 		}
 		return nil
 	})
+	k.Kubectl(t, "label", "pod", "subpath", "unsent=true").Must()
+	k.Kubectl(t, "create", "namespace", "unsent").Must()
 	for _, unsent := range []string{
 		spec("", "app", ""), strings.Replace(subPath, "csi.chancery.dev", "other.example", 1),
 		strings.ReplaceAll(subPath, "name: tls", "name: chancery-proxy-ready"),

@@ -97,7 +97,7 @@ policy:
   writeStatus: false
   # Reject invalid objects at admission: true, false, or auto for true with mesh.installCRDs or kuma.installCRDs, whose
   # kinds it then covers too. With mesh.enabled alone, auto only warns. linkerd.enabled implies true. Unless it is false, the
-  # webhook also warns about mistakes with a pod's volume.
+  # webhook also warns about mistakes with a pod's volume, or with the annotation chancery.dev/reload.
   webhook: auto
   # Its policies and DestinationRules apply to the whole mesh. Empty: istio-system.
   rootNamespace: ""

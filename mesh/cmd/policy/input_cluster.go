@@ -67,7 +67,7 @@ func (in *Input) addPod(data []byte) {
 		return
 	}
 	one.Source = sourceCluster
-	in.registry.reviewVolumes(d, one)
+	in.registry.reviewVolumes(d, one.Source, "workload "+one.String())
 	in.workloads.all = append(in.workloads.all, one)
 }
 

@@ -91,6 +91,9 @@ func (in *Input) read(file manifests.File, kinds Kinds) {
 // object of the service registry. Any other kind is listed in in.Passed.
 func (in *Input) document(d yamldoc.Document, file string, kinds Kinds) error {
 	namespace := in.settings.namespace()
+	if d.APIVersion == "v1" && d.Kind == "Namespace" && kinds != OnlyTests {
+		in.registry.reviewVolumes(d, d.At(file), "namespace "+d.Name)
+	}
 	switch {
 	case assert.Known(d):
 		if kinds == AllButTests {
@@ -127,7 +130,7 @@ func (in *Input) document(d yamldoc.Document, file string, kinds Kinds) error {
 		if err == nil {
 			in.workloads.all = append(in.workloads.all, one)
 			reviewPod(d, d.At(file), &in.remarks)
-			in.registry.reviewVolumes(d, one)
+			in.registry.reviewVolumes(d, one.Source, "workload "+one.String())
 		}
 		return err
 	case in.workloads.addEntry(d, d.At(file), namespace, &in.remarks):

@@ -3,11 +3,11 @@ package policy
 import (
 	"cmp"
 	"encoding/json"
-	"fmt"
 	"slices"
 
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/yamldoc"
+	"github.com/chancery-project/chancery/kube/reload"
 	"github.com/chancery-project/chancery/kube/volumes"
 	"github.com/chancery-project/chancery/mesh/control"
 	"github.com/chancery-project/chancery/mesh/destinationrule"
@@ -16,7 +16,6 @@ import (
 	"github.com/chancery-project/chancery/mesh/unenforced"
 	"github.com/chancery-project/chancery/mesh/wds"
 	"github.com/chancery-project/chancery/policy"
-	"github.com/chancery-project/chancery/policy/workloads"
 )
 
 // registryObjects holds the objects of the service registry, other than Kuma's, that check validates.
@@ -122,12 +121,12 @@ func reviewPod(d yamldoc.Document, source string, said *remarks) {
 	}
 }
 
-// reviewVolumes records the mistakes in a workload's use of the CSI driver's volumes.
-func (r *registryObjects) reviewVolumes(d yamldoc.Document, one *workloads.Workload) {
+// reviewVolumes records an object's mistakes with the CSI driver's volumes, and with the annotation for reloads.
+func (r *registryObjects) reviewVolumes(d yamldoc.Document, source, subject string) {
 	if !r.wanted {
 		return
 	}
-	for _, mistake := range volumes.CheckObject(d.JSON) {
-		r.volumes = append(r.volumes, Wrong{one.Source, fmt.Sprintf("workload %s: %s", one, mistake)})
+	for _, mistake := range append(volumes.CheckObject(d.JSON), reload.CheckObject(d.JSON, "")...) {
+		r.volumes = append(r.volumes, Wrong{source, subject + ": " + mistake})
 	}
 }

@@ -100,7 +100,7 @@ webhooks:
   clientConfig:
     service: {namespace: {{ .Release.Namespace | quote }}, name: chancery-policy, path: /validate}
   rules:
-  - {apiGroups: [""], apiVersions: [v1], operations: [CREATE], resources: [pods], scope: Namespaced}
+  - {apiGroups: [""], apiVersions: [v1], operations: [CREATE, UPDATE], resources: [pods, namespaces], scope: "*"}
   - apiGroups: [apps, batch]
     apiVersions: [v1]
     operations: [CREATE, UPDATE]
@@ -109,14 +109,20 @@ webhooks:
   namespaceSelector: # GKE reports a webhook for these namespaces as a risk
     matchExpressions: [{key: kubernetes.io/metadata.name, operator: NotIn, values: [kube-system, kube-node-lease]}]
   matchConditions:
-  - name: volumes-that-can-be-wrong # so not a plain socket, nor the volumes of a proxy
+  - name: new-pod-or-new-annotation
     expression: >-
-      [request.kind.kind == 'Pod' ? object.spec :
-      request.kind.kind == 'CronJob' ? object.spec.jobTemplate.spec.template.spec : object.spec.template.spec].exists(pod,
-      pod.?volumes.orValue([]).exists(v, has(v.csi) && v.csi.driver == 'csi.chancery.dev' &&
+      request.kind.kind != 'Pod' || request.operation == 'CREATE' ||
+      object.metadata.?annotations[?'chancery.dev/reload'].orValue('') !=
+      oldObject.metadata.?annotations[?'chancery.dev/reload'].orValue('')
+  - name: reloads-or-volumes-that-can-be-wrong # so not a plain socket, nor the volumes of a proxy
+    expression: >-
+      (request.kind.group == '' ? [object] :
+      request.kind.kind == 'CronJob' ? [object, object.spec.jobTemplate, object.spec.jobTemplate.spec.template] :
+      [object, object.spec.template]).exists(o, o.?metadata.?annotations[?'chancery.dev/reload'].hasValue() ||
+      o.?spec.?volumes.orValue([]).exists(v, has(v.csi) && v.csi.driver == 'csi.chancery.dev' &&
       !v.name.startsWith('chancery-proxy-') && (has(v.csi.volumeAttributes) ||
       !v.csi.?readOnly.orValue(false) ||
-      (pod.containers + pod.?initContainers.orValue([])).exists(c, c.?volumeMounts.orValue([]).exists(m,
+      (o.spec.containers + o.spec.?initContainers.orValue([])).exists(c, c.?volumeMounts.orValue([]).exists(m,
       m.name == v.name && (has(m.subPath) || has(m.subPathExpr)))))))
 {{- end }}
 {{- end }}

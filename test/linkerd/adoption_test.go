@@ -67,8 +67,7 @@ func (m *mesh) rotateUnderLoad() {
 	old := m.publishedRoots(1)
 	probe := m.standIn(m.inject("probe", "probe", old))
 	m.awaitService(probe.workload, cartIP, "cart")
-	m.startCart(old)
-	m.startCaller(old)
+	m.startCartAndWeb(old)
 	m.awaitCart(80, cartPods[0]+" "+m.name(m.app, "web"), cartPods[1]+" "+m.name(m.app, "web"))
 	m.awaitCart(greeterPort, cartPods...)
 

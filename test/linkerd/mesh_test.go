@@ -50,8 +50,9 @@ type mesh struct {
 	control, app string // namespaces
 	host         string // that the servers' Linkerd listeners bind
 	replicas     []*replica
-	proxyEnv     []string        // for every real proxy
-	injected     []corev1.EnvVar // for the proxy in every new pod
+	proxyEnv     []string          // for every real proxy
+	injected     []corev1.EnvVar   // for the proxy in every new pod
+	adapt        func(*corev1.Pod) // changes every new pod; optional
 }
 
 type replica struct {

@@ -99,7 +99,9 @@ func (d destinations) GetProfile(q *destination.GetDestination, s destination.De
 		FullyQualifiedName: d.host, OpaqueProtocol: q.Path == fmt.Sprint(cartIP, ":", greeterPort),
 	}
 	if a := netip.MustParseAddrPort(q.Path); a.Addr().String() != cartIP {
-		profile = &destination.DestinationProfile{Endpoint: d.endpoint(a.Addr().String(), int(a.Port()))}
+		profile = &destination.DestinationProfile{
+			Endpoint: d.endpoint(a.Addr().String(), int(a.Port())), OpaqueProtocol: a.Port() == greeterPort,
+		}
 	}
 	s.Send(profile)
 	<-s.Context().Done()
@@ -148,34 +150,33 @@ func protocolsOf(port int) *http.Protocols {
 	return p
 }
 
-// startCart starts the Service's pods. Each answers with its address and, over HTTP, its client's identity.
-func (m *mesh) startCart(roots string) {
-	for i, ip := range cartPods {
-		process.NewCommand(m.T, "ip", "address", "add", ip+"/32", "dev", "lo").Must()
-		m.startProxy(m.inject(fmt.Sprint("cart-", i), "cart", roots), "LINKERD2_PROXY_INBOUND_PORTS=8080,8081,9000",
-			fmt.Sprint("LINKERD2_PROXY_INBOUND_LISTEN_ADDR=", ip, ":", inboundPort),
-			"LINKERD2_PROXY_INBOUND_DEFAULT_POLICY=deny")
-		for _, port := range []int{8080, h2cPort} {
-			web := &http.Server{Protocols: protocolsOf(port)}
-			web.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-				io.WriteString(w, ip+" "+r.Header.Get("l5d-client-id"))
-			})
-			go web.Serve(must(net.Listen("tcp", fmt.Sprint(ip, ":", port))))
-			m.Cleanup(func() { web.Close() })
-		}
-		greeter := must(net.Listen("tcp", fmt.Sprint(ip, ":", greeterPort)))
-		m.Cleanup(func() { greeter.Close() })
-		go func() {
-			for c, err := greeter.Accept(); err == nil; c, err = greeter.Accept() {
-				io.WriteString(c, ip)
-				c.Close()
-			}
-		}()
+// startCart starts a pod of the Service. It answers with its address and, over HTTP, its client's identity.
+func (m *mesh) startCart(w *workload, ip string) *realProxy {
+	process.NewCommand(m.T, "ip", "address", "add", ip+"/32", "dev", "lo").Must()
+	p := m.startProxy(w, "LINKERD2_PROXY_INBOUND_PORTS=8080,8081,9000",
+		fmt.Sprint("LINKERD2_PROXY_INBOUND_LISTEN_ADDR=", ip, ":", inboundPort),
+		"LINKERD2_PROXY_INBOUND_DEFAULT_POLICY=deny")
+	for _, port := range []int{8080, h2cPort} {
+		web := &http.Server{Protocols: protocolsOf(port)}
+		web.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			io.WriteString(w, ip+" "+r.Header.Get("l5d-client-id"))
+		})
+		go web.Serve(must(net.Listen("tcp", fmt.Sprint(ip, ":", port))))
+		m.Cleanup(func() { web.Close() })
 	}
+	greeter := must(net.Listen("tcp", fmt.Sprint(ip, ":", greeterPort)))
+	m.Cleanup(func() { greeter.Close() })
+	go func() {
+		for c, err := greeter.Accept(); err == nil; c, err = greeter.Accept() {
+			io.WriteString(c, ip)
+			c.Close()
+		}
+	}()
+	return p
 }
 
-// startCaller starts the proxy of the pod web, and redirects that pod's connections to it as linkerd-init would.
-func (m *mesh) startCaller(roots string) {
+// startCaller starts the proxy of a pod, and redirects its connections to some networks as linkerd-init would.
+func (m *mesh) startCaller(w *workload, ip, networks string) *realProxy {
 	l := must(net.Listen("tcp", "127.0.0.1:0"))
 	server := grpc.NewServer()
 	destination.RegisterDestinationServer(server,
@@ -183,23 +184,32 @@ func (m *mesh) startCaller(roots string) {
 	go server.Serve(l)
 	m.Cleanup(server.Stop)
 	port := fmt.Sprint(must(process.FreePort()))
-	m.startProxy(m.inject("web", "web", roots), "LINKERD2_PROXY_OUTBOUND_LISTEN_ADDR=127.0.0.1:"+port,
+	p := m.startProxy(w, "LINKERD2_PROXY_OUTBOUND_LISTEN_ADDR=127.0.0.1:"+port,
 		"LINKERD2_PROXY_DESTINATION_SVC_ADDR="+l.Addr().String(),
 		"LINKERD2_PROXY_DESTINATION_PROFILE_NETWORKS="+serviceCIDR+",192.0.2.0/24",
 		"LINKERD2_PROXY_DESTINATION_PROFILE_INITIAL_TIMEOUT=1m", "LINKERD2_PROXY_OUTBOUND_CONNECT_TIMEOUT=1m",
 		"LINKERD2_PROXY_OUTBOUND_DISCOVERY_IDLE_TIMEOUT=1h")
-	process.NewCommand(m.T, "ip", "address", "add", callerIP+"/32", "dev", "lo").Must()
-	process.NewCommand(m.T, "ip", "route", "add", serviceCIDR, "dev", "lo").Must()
+	process.NewCommand(m.T, "ip", "address", "add", ip+"/32", "dev", "lo").Must()
 	process.NewCommand(m.T, "chroot", process.Tool(m, "node"), "iptables", "-w", "-t", "nat", "-A", "OUTPUT",
 		"-p", "tcp",
-		"-s", callerIP, "-d", serviceCIDR+","+cartPods[0], "-j", "REDIRECT", "--to-ports", port).Must()
+		"-s", ip, "-d", networks, "-j", "REDIRECT", "--to-ports", port).Must()
+	return p
 }
 
-func callCart(port int) (string, error) { return callFromWeb(cartIP, port) }
+// startCartAndWeb starts the pods of the Service, and the pod that calls them.
+func (m *mesh) startCartAndWeb(roots string) {
+	for i, ip := range cartPods {
+		m.startCart(m.inject(fmt.Sprint("cart-", i), "cart", roots), ip)
+	}
+	process.NewCommand(m.T, "ip", "route", "add", serviceCIDR, "dev", "lo").Must()
+	m.startCaller(m.inject("web", "web", roots), callerIP, serviceCIDR+","+cartPods[0])
+}
 
-// callFromWeb returns what a port answers to the pod web, or the HTTP status of a failure.
-func callFromWeb(ip string, port int) (string, error) {
-	dialer := &net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(callerIP)}}
+func callCart(port int) (string, error) { return call(callerIP, cartIP, port) }
+
+// call returns what a port answers to a pod, or the HTTP status of a failure.
+func call(from, ip string, port int) (string, error) {
+	dialer := &net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(from)}}
 	address := fmt.Sprint(ip, ":", port)
 	const timeout = 8 * time.Second // less than a proxy waits for a client's first bytes
 	if port >= greeterPort {
@@ -249,8 +259,7 @@ func (m *mesh) callServices() {
 	m.permit("web")
 	roots := m.publishedRoots(1)
 	m.awaitService(m.inject("probe", "probe", roots), cartIP, "cart") // a proxy would cache a "not a Service" answer
-	m.startCart(roots)
-	m.startCaller(roots)
+	m.startCartAndWeb(roots)
 	issued := time.Now()
 	identified := []string{cartPods[0] + " " + m.name(m.app, "web"), cartPods[1] + " " + m.name(m.app, "web")}
 	m.awaitCart(80, identified...)
@@ -258,7 +267,7 @@ func (m *mesh) callServices() {
 	m.awaitCart(h2cPort, identified...)
 	m.awaitCart(greeterPort, cartPods...)
 	m.awaitCart(greeterPort+1, cartPods...)
-	if answer, err := callFromWeb(cartPods[0], 8080); answer != identified[0] {
+	if answer, err := call(callerIP, cartPods[0], 8080); answer != identified[0] {
 		m.Errorf("a pod's own address answers %q and %v", answer, err)
 	}
 

@@ -44,6 +44,9 @@ func (m *mesh) createPod(namespace, name, account string, roots corev1.EnvVar) *
 		Name: "linkerd-proxy", Image: "proxy", Env: append([]corev1.EnvVar{roots}, m.injected...),
 		RestartPolicy: new(corev1.ContainerRestartPolicyAlways),
 	}}
+	if m.adapt != nil {
+		m.adapt(p)
+	}
 	return must(m.CreatePod(m.Context(), p))
 }
 

@@ -12,7 +12,7 @@ import (
 func checkReloadWarnings(t *testing.T, k installation.Cluster) {
 	const (
 		subject = "annotation chancery.dev/reload"
-		pod     = "{serviceAccountName: chancery, restartPolicy: %s, containers: [{name: app, image: app}]}"
+		pod     = "{nodeName: n1, serviceAccountName: chancery, restartPolicy: %s, containers: [{name: app, image: app}]}"
 	)
 	metadata := func(name, value string) string {
 		if value != "" {

@@ -31,6 +31,7 @@ spec:
       annotations: {chancery.dev/reload: restart}
     spec:
       enableServiceLinks: false # etcd would read them as its settings
+      securityContext: {fsGroup: 2379}
       volumes: [{name: tls, csi: {driver: csi.chancery.dev, readOnly: true, volumeAttributes: {files: pem}}}]
       containers:
       - name: etcd

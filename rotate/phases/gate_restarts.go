@@ -94,7 +94,7 @@ func addLinkerd(g *Gate, in *phaseInput, covered map[string]bool) {
 		}
 	}
 	lag := LinkerdLagOf(in.state, all, in.now)
-	if lag.Namespace != "" {
+	if !lag.Changed.IsZero() || lag.SourceProblem != "" {
 		count(lag.SourceProblem, "ConfigMap %s: %supdate it before restarting pods; it %s",
 			lag.Namespace+"/"+names.LinkerdConfigMap)
 	}

@@ -94,7 +94,7 @@ func (k *Controller) reconcile(ctx context.Context, now time.Time) (busy bool) {
 			continue
 		}
 		busy = true
-		if !s.isTheft() || now.Sub(r.began) < stallTime {
+		if !s.isTheft() || r.isRecent(now) {
 			running[key.namespace]++
 			free--
 		}
@@ -224,7 +224,7 @@ func (k *Controller) evict(ctx context.Context, s *survey, c candidate) bool {
 	}
 	r := restartOf(s, c.owner, c.pod)
 	r.evicted = true
-	k.progress.update(c.ownerKey, func(x *ownerProgress) { *x = k.progress.begin(r, time.Now()) })
+	k.progress.update(c.ownerKey, func(x *ownerProgress) { *x = k.progress.begin(r, x.restart, time.Now()) })
 	k.config.Logger.Info("evicted a pod to restart it", "pod", pod.Key(), "reason", message)
 
 	// 3. Tell the pod's owner.

@@ -95,11 +95,11 @@ func describe(s *survey, o *owner, lagging []*asking, x ownerProgress) (_ wait.W
 		return stuck(o, "its restart has failed: "+r.String(), "find the cause with `kubectl describe pod -n "+o.namespace+"`"), false
 	} else if !r.began.IsZero() {
 		w := waitFor(o, fmt.Sprintf("replacing pod %s (%s); then %s", r.pod, r.lacks, toGo), "let it restart")
-		return w, !s.isTheft() || s.now.Sub(r.began) < stallTime
+		return w, !s.isTheft() || r.isRecent(s.now)
 	}
 	a := cmp.Or(collect.Find(lagging, func(a *asking) bool { return a.obstacle == "" }), lagging[0])
 	why := fmt.Sprintf("%s; pod %s %s", toGo, a.Name, a.rotation.why)
-	switch other := o.unready(a.Pod, 0, s.now); {
+	switch other := x.heldBy(o, a, s.now); {
 	case a.Finishes:
 		return waitFor(o, why+", and runs to completion", "let it finish"), false
 	case a.rotation.from.IsZero(): // a restart would not help yet

@@ -33,10 +33,11 @@ func (e *Evidence) Problems() []health.Finding {
 				continue
 			}
 			why := cmp.Or(a.obstacle, x.refusal)
-			if other := o.unready(a.Pod, 0, s.now); why == "" && other != nil {
+			if other := x.heldBy(o, a, s.now); why == "" && other != nil {
 				why = "pod " + other.Name + " is not ready"
 			}
-			if why != "" && (a.obstacle != "" || s.now.Sub(x.waiting) > e.progress.timeout) {
+			urgent := n == a.rotation && !x.restart.isRecent(s.now)
+			if why != "" && (a.obstacle != "" || urgent || s.now.Sub(x.waiting) > e.progress.timeout) {
 				blocked = append(blocked, "pod "+a.Key()+" "+n.why+"; "+why)
 				stolen = stolen || n == a.rotation
 			}

@@ -64,10 +64,7 @@ type judge struct {
 
 // demanding returns the rotation that pods have to follow, or nil. After a theft, that stays so when it has finished.
 func demanding(s *document.DomainState) (_ *document.Rotation, ended time.Time) {
-	if r := s.Rotation; r != nil && r.Kind == document.KindRoot {
-		if r.Phase == document.PhasePrepare {
-			return nil, ended
-		}
+	if r := s.Rotation; r != nil && r.Kind == document.KindRoot && r.Phase != document.PhasePrepare {
 		return r, ended
 	}
 	for _, past := range s.Past {

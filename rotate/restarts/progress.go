@@ -1,6 +1,7 @@
 package restarts
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 	"sync"
@@ -20,8 +21,10 @@ var retries = backoff.Backoff{Initial: 2 * time.Second, Max: 30 * time.Second}
 // restart is the replacement of one pod. It lasts until the pod's owner is whole again.
 type restart struct {
 	pod, uid string
+	wasReady bool
 	rotation string    // the ID of the one that needs it, or ""
 	began    time.Time // zero if there is no restart
+	since    time.Time // from when the owner has not been whole; earlier than began if a replacement is replaced
 	deadline time.Time // after which it has failed
 	size     int       // of the owner before
 	evicted  bool      // by this replica; otherwise the pod was only seen to leave
@@ -30,8 +33,11 @@ type restart struct {
 
 // String describes a restart that is not complete.
 func (r restart) String() string {
-	return "pod " + r.pod + " was evicted at " + text.Time(r.began) + ", and " + r.lacks
+	return "it began with pod " + r.pod + " at " + text.Time(r.began) + ", and " + r.lacks
 }
+
+// isRecent reports whether the restart has yet to count as stalled after a theft.
+func (r restart) isRecent(now time.Time) bool { return now.Sub(r.since) < stallTime }
 
 func (r restart) hasFailed(now time.Time) bool { return !r.began.IsZero() && now.After(r.deadline) }
 
@@ -48,6 +54,15 @@ type ownerProgress struct {
 	waiting time.Time // since when a pod has been due without a restart
 }
 
+// heldBy returns another pod of the owner that keeps a pod from being evicted, or nil. One that has only just become
+// ready counts once the pod has waited for stallTime, because that means that it keeps failing.
+func (x *ownerProgress) heldBy(o *owner, a *asking, now time.Time) *Pod {
+	if !x.waiting.IsZero() && now.Sub(x.waiting) > stallTime {
+		return o.unready(a.Pod, settleTime, now)
+	}
+	return o.unready(a.Pod, 0, now)
+}
+
 // backOff schedules the next request about the owner.
 func (x *ownerProgress) backOff(now time.Time) {
 	x.retry = now.Add(retries.Delay(x.tries))
@@ -58,8 +73,9 @@ func (x *ownerProgress) backOff(now time.Time) {
 type progress struct {
 	timeout time.Duration
 
-	mu     sync.Mutex
-	owners map[ownerKey]ownerProgress
+	mu       sync.Mutex
+	owners   map[ownerKey]ownerProgress
+	observed bool // there has been a survey
 }
 
 func (p *progress) of(key ownerKey) ownerProgress {
@@ -84,18 +100,23 @@ func (p *progress) update(key ownerKey, change func(*ownerProgress)) {
 
 // restartOf returns the restart that would replace a pod, before it has begun.
 func restartOf(s *survey, o *owner, a *asking) restart {
-	r := restart{pod: a.Name, uid: a.UID, size: o.size()}
+	r := restart{pod: a.Name, uid: a.UID, size: o.size(), wasReady: !a.ReadySince.IsZero()}
 	if s.running() != nil && a.rotation.why != "" {
 		r.rotation = s.rotation.ID
 	}
 	return r
 }
 
-// begin records that a restart has begun.
-func (p *progress) begin(r restart, now time.Time) ownerProgress {
+// begin returns an owner's progress once a restart has begun. An earlier one may not have made it whole.
+func (p *progress) begin(r, earlier restart, now time.Time) ownerProgress {
 	r.began = now
+	r.since = now
+	if !r.wasReady {
+		r.since = cmp.Or(earlier.since, now)
+	}
+	r.size = max(r.size, earlier.size)
 	r.deadline = now.Add(p.timeout)
-	r.lacks = "it is still stopping"
+	r.lacks = "that pod is still stopping"
 	return ownerProgress{restart: r}
 }
 
@@ -106,9 +127,10 @@ func (p *progress) observe(s *survey) {
 	defer p.mu.Unlock()
 	for key, o := range s.owners {
 		if _, known := p.owners[key]; !known && len(o.asking) > 0 {
-			p.owners[key] = ownerProgress{}
+			p.owners[key] = p.resume(s, o)
 		}
 	}
+	p.observed = true
 	for key, x := range p.owners {
 		o := s.owner(key)
 		x = p.follow(x, o, s.now)
@@ -135,6 +157,19 @@ func (p *progress) observe(s *survey) {
 	}
 }
 
+// resume returns the progress of an owner that is not known yet. A replica that starts during a rotation takes a pod
+// that was created in this phase, and is not ready, for a replacement.
+func (p *progress) resume(s *survey, o *owner) ownerProgress {
+	if r := s.running(); r != nil && !p.observed {
+		for _, a := range o.asking {
+			if a.obstacle == "" && (a.roots || a.linkerd) && a.ReadySince.IsZero() && a.Created.After(r.Since) {
+				return p.begin(restart{pod: a.Name, rotation: r.ID, size: o.size()}, restart{}, a.Created)
+			}
+		}
+	}
+	return ownerProgress{}
+}
+
 // follow updates an owner's restart from its pods.
 func (p *progress) follow(x ownerProgress, o *owner, now time.Time) ownerProgress {
 	live := map[string]bool{}
@@ -142,17 +177,15 @@ func (p *progress) follow(x ownerProgress, o *owner, now time.Time) ownerProgres
 		live[pod.UID] = pod.Deletion.IsZero()
 	}
 	if i := slices.IndexFunc(x.leaving, func(r restart) bool { return !live[r.uid] && r.uid != x.restart.uid }); i >= 0 {
-		size := x.restart.size // an earlier restart may not have restored it
-		x = p.begin(x.leaving[i], now)
-		x.restart.size = max(x.restart.size, size)
+		x = p.begin(x.leaving[i], x.restart, now)
 	}
 	r := &x.restart
 	switch pod := o.unready(nil, settleTime, now); {
 	case r.began.IsZero() || live[r.uid]: // the watch may not show the eviction yet
 	case pod == nil:
-		r.lacks = "it has no replacement yet"
+		r.lacks = "that pod has no replacement yet"
 	case pod.UID == r.uid:
-		r.lacks = "it is still stopping"
+		r.lacks = "that pod is still stopping"
 		r.deadline = clock.Later(r.deadline, pod.Deletion.Add(p.timeout))
 	default:
 		r.lacks = "pod " + pod.Name + " is not ready"

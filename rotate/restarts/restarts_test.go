@@ -193,8 +193,11 @@ func TestAFailedRestartCostsOnePod(t *testing.T) {
 			contains(t, what, "Deployment a/web", want)
 			contains(t, f.findings(), "restart.blocked warning", want)
 			f.startServers()
-			if f.run(time.Hour); w.evictions != 1 || f.waits() == "" {
+			if f.run(15 * time.Minute); w.evictions != 1 || f.waits() == "" {
 				t.Fatalf("%d evictions; the gate waits for %q", w.evictions, f.waits())
+			}
+			if _, what := f.evidence().Failure(r, time.Now()); w.broken && what == "" {
+				t.Error("servers that have restarted do not find the failure")
 			}
 			w.broken, w.stuck = false, false
 			f.run(2 * time.Minute)
@@ -260,7 +263,9 @@ func TestATheftLeavesBlockedOwnersBehind(t *testing.T) {
 		f.enter(document.PhaseRetire)
 		f.state().EndRotation(document.OutcomeDone, time.Now())
 		f.startServers()
-		f.run(20 * time.Minute)
+		f.run(time.Minute)
+		contains(t, f.findings(), "restart.blocked critical", "pod a/budget-")
+		f.run(15 * time.Minute)
 		contains(t, f.findings(), "restart.blocked critical", "pod a/budget-", "pod b/broken-")
 		budget.budget, broken.broken = false, false
 		f.run(5 * time.Minute)

@@ -155,10 +155,10 @@ func ownersOf(s Snapshot) map[ownerKey]*owner {
 		}
 		all[key].pods = append(all[key].pods, p)
 	}
-	rank := map[bool]int{false: 1}
+	rank := func(p *Pod) int { return p.ReadySince.Compare(time.Time{}) } // 0 unless it is ready
 	for _, o := range all {
 		slices.SortFunc(o.pods, func(a, b *Pod) int {
-			return cmp.Or(rank[a.ReadySince.IsZero()]-rank[b.ReadySince.IsZero()], len(b.Name)-len(a.Name),
+			return cmp.Or(rank(a)-rank(b), len(b.Name)-len(a.Name),
 				cmp.Compare(b.Name, a.Name))
 		})
 	}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"iter"
 	"os"
 	"regexp"
 	"slices"
@@ -12,6 +13,7 @@ import (
 	"strings"
 	"syscall"
 
+	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/sds"
 	"github.com/chancery-project/chancery/sds/socket"
 )
@@ -125,20 +127,11 @@ func cgroupsOf(p socket.Peer) (string, error) {
 	return string(cgroups), nil
 }
 
-// parse returns the pod's UID from the content of /proc/PID/cgroup, whose lines are ID:CONTROLLERS:PATH. With cgroup
-// v1, all hierarchies that name a pod must agree.
+// parse returns the pod's UID from the content of /proc/PID/cgroup. With cgroup v1, all hierarchies that name a pod
+// must agree.
 func (a *Attestor) parse(cgroups string) (string, error) {
 	found := ""
-	for line := range strings.Lines(cgroups) {
-		fields := strings.SplitN(line, ":", 3)
-		if len(fields) < 3 {
-			continue
-		}
-		match := a.pattern.FindStringSubmatch(fields[2])
-		if match == nil {
-			continue
-		}
-		uid := strings.ReplaceAll(cmp.Or(match[1:]...), "_", "-")
+	for uid := range a.pods(cgroups) {
 		if found != "" && found != uid {
 			return "", fmt.Errorf("the process is in the cgroups of two pods, %s and %s", found, uid)
 		}
@@ -149,6 +142,42 @@ func (a *Attestor) parse(cgroups string) (string, error) {
 			cgroups)
 	}
 	return found, nil
+}
+
+// pods yields a pod's UID and the path below that pod, for each line of /proc/PID/cgroup that names one. The lines are
+// ID:CONTROLLERS:PATH.
+func (a *Attestor) pods(cgroups string) iter.Seq2[string, string] {
+	return func(yield func(uid, below string) bool) {
+		previous := "" // most hierarchies have the same path
+		for line := range strings.Lines(cgroups) {
+			fields := strings.SplitN(strings.TrimSuffix(line, "\n"), ":", 3)
+			if len(fields) < 3 || fields[2] == previous {
+				continue
+			}
+			previous = fields[2]
+			match := a.pattern.FindStringSubmatch(fields[2])
+			if match != nil && !yield(strings.ReplaceAll(cmp.Or(match[1:]...), "_", "-"), fields[2][len(match[0]):]) {
+				return
+			}
+		}
+	}
+}
+
+// containerCgroup matches the path of a container below its pod, and captures its ID. It does not match
+// crio-conmon-ID, which has CRI-O's monitor of that container.
+var containerCgroup = text.NewPattern(`^(?:(?:cri-containerd|crio|docker)[-:])?([0-9a-f]{64})(?:\.scope)?(?:/|$)`)
+
+// Container returns the pod's UID and the container's ID from the content of /proc/PID/cgroup. Both are empty unless
+// all hierarchies that name a pod name the same container.
+func (a *Attestor) Container(cgroups string) (podUID, id string) {
+	for uid, below := range a.pods(cgroups) {
+		match := containerCgroup.FindStringSubmatch(below)
+		if match == nil || (id != "" && (podUID != uid || id != match[1])) {
+			return "", ""
+		}
+		podUID, id = uid, match[1]
+	}
+	return podUID, id
 }
 
 // RunningPods returns the UIDs of the pods that have a process. proc is the host's /proc.

@@ -173,6 +173,9 @@ func (n *node) attest(ctx context.Context, peer socket.Peer) (sds.Source, error)
 	if why, _ := p.lastError.Load().(string); peer.Volume && why != "" && p.identity() == nil {
 		return nil, &sds.Refused{Reason: reasonNotIssued, Err: errors.New(why), Temporary: true}
 	}
+	if peer.Volume {
+		return p.volumeSource, nil
+	}
 	return p.source, nil
 }
 

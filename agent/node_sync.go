@@ -29,7 +29,7 @@ func (n *node) SetPods(ctx context.Context, list *chanceryv1.NodePods) {
 	for _, m := range list.GetPods() {
 		spec := specOf(m)
 		if p := n.pods.byUID[spec.UID]; p != nil {
-			p.spec.Store(spec)
+			p.setSpec(spec)
 			n.starter.setRegistrations(p, nil)
 			delete(gone, spec.UID)
 		} else {

@@ -12,8 +12,10 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/api/delivery"
 	"github.com/chancery-project/chancery/sds"
 )
 
@@ -31,6 +33,8 @@ type podSpec struct {
 	KeysInMemory bool   `json:"keysInMemory,omitempty"`
 
 	Registrations []podRegistrationSpec `json:"registrations,omitempty"`
+
+	signal *delivery.Signal // may be nil; it is not cached, because it follows the pod's status
 }
 
 func (s *podSpec) isNamed(namespace, name string) bool {
@@ -103,10 +107,38 @@ func (p *pod) source() (*sds.View, <-chan struct{}) {
 	return view, changed
 }
 
+// volumeSource is the sds.Source of the pod's volumes. Only they learn of its signal.
+func (p *pod) volumeSource() (*sds.View, <-chan struct{}) {
+	view, changed := p.source()
+	if signal := p.spec.Load().signal; signal != nil {
+		signaled := *cmp.Or(view.Workload, view)
+		signaled.Signal = signal
+		view = new(*view)
+		view.Workload = &signaled
+	}
+	return view, changed
+}
+
+// setSpec replaces the pod's spec, and tells its volumes of a change of the signal.
+func (p *pod) setSpec(spec *podSpec) {
+	if old := p.spec.Swap(spec); !proto.Equal(old.signal, spec.signal) {
+		p.registered.changed.Notify()
+	}
+}
+
+func signalOf(s *chanceryv1.PodSignal) *delivery.Signal {
+	if s == nil {
+		return nil
+	}
+	return &delivery.Signal{
+		Name: s.Name, Container: s.Container, ContainerId: s.ContainerId, Volumes: s.Volumes, Ready: s.Ready,
+	}
+}
+
 func specOf(m *chanceryv1.NodePod) *podSpec {
 	inMemory, _ := strconv.ParseBool(m.GetKeysInMemory()) // any other value makes rotations wait, which is safe
 	return &podSpec{
 		m.GetUid(), m.GetNamespace(), m.GetName(), m.GetServiceAccount(), m.GetLabels(),
-		m.GetProbe(), m.GetIp(), inMemory, registrationsOf(m),
+		m.GetProbe(), m.GetIp(), inMemory, registrationsOf(m), signalOf(m.GetSignal()),
 	}
 }

@@ -111,7 +111,7 @@ func (p *programs) report(generation uint64) []*chanceryv1.ReportedProgram {
 	defer p.mu.Unlock()
 	all, probed := p.ofListeners(workloads, declared, generation)
 	all = slices.Concat(all, p.ofConsumers(failing), p.ofRenewals(workloads), p.ofExtensions(workloads),
-		p.ofCRLReaders())
+		p.ofCRLReaders(), p.ofSignals())
 	for _, x := range p.delivery {
 		all = append(all, proto.CloneOf(x))
 	}
@@ -266,6 +266,17 @@ func (p *programs) ofConsumers(failing []consumers.Failing) (all []*chanceryv1.R
 			x.FailingFor = age(r.since)
 		}
 		all = append(all, x)
+	}
+	return all
+}
+
+// ofSignals reports the volumes whose pod cannot get the signal that it asks for. They neither hold nor pause a
+// rotation, which waits for them by time, as for any unconfirmed files.
+func (p *programs) ofSignals() (all []*chanceryv1.ReportedProgram) {
+	for _, c := range p.table.Unsignaled() {
+		all = append(all, &chanceryv1.ReportedProgram{
+			Name: c.Name, Pod: c.Pod, Failure: syncwire.FailedReload, Why: "is not reloaded: " + c.Message,
+		})
 	}
 	return all
 }

@@ -79,6 +79,7 @@ func (a *acknowledgments) attach(response any, v *View) error {
 	d := &delivery.DeliveryDetails{Receipt: rand.Text(), Origins: v.Origins}
 	if a.sub.peer.Volume {
 		d.PodUid = a.sub.peer.PodUID
+		d.Signal = v.Signal
 	}
 	if own := v.Own(); own != nil {
 		d.LocalDomains = []string{own.Domain().String()}

@@ -53,6 +53,9 @@ type View struct {
 	// KeysInMemory is set if the caller's registration or pod says what HeaderKeysInMemory does.
 	KeysInMemory bool
 
+	// Signal is what the caller's pod asks for after each update. It is set only for the CSI driver, and may be nil.
+	Signal *delivery.Signal
+
 	// Withdrawn, if set, closes the caller's streams with PermissionDenied. It is a reason as in Refused. See
 	// Config.Withdraws.
 	Withdrawn string

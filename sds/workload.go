@@ -142,5 +142,8 @@ func describeClient(ctx context.Context, sub *subscription, first *View) {
 	if declared || slices.Contains(metadata.ValueFromIncomingContext(ctx, HeaderKeysInMemory), "true") {
 		sub.consumer.KeysInMemory()
 	}
+	if first.Signal != nil {
+		sub.consumer.ExpectsSignal()
+	}
 	sub.consumer.SetVerifier(workloadVerifier(ctx, sub.api))
 }

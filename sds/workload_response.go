@@ -29,6 +29,9 @@ func SVIDVersion(v *View) string {
 	for _, path := range v.Origins.GetRegistered() { // see acknowledgments.attach
 		parts = append(parts, []byte("registered:"+path))
 	}
+	if v.Signal != nil {
+		parts = append(parts, []byte("signal:"+v.Signal.String()))
+	}
 	return SecretVersion("svids", append(parts, []byte(BundlesVersion(v)))...)
 }
 

@@ -3,6 +3,9 @@
 //
 // It mounts the socket's directory rather than the socket, so pods see the new socket of a restarted agent. The mount
 // is read-only, so no pod can replace the socket.
+//
+// A pod can ask for a signal after each update of its files. The server finds the container, the agent passes that on
+// with the SVID, and Program signals it. Only the driver can do so, because the agent is not privileged.
 package csi
 
 import (
@@ -44,9 +47,10 @@ type Config struct {
 	Logger     *slog.Logger
 
 	// Write keeps the files of a volume until ctx is canceled. It gets them from the agent's Socket.
-	Write  func(context.Context, Volume) error
-	Socket string
-	Memory *Memory
+	Write      func(context.Context, Volume) error
+	Socket     string
+	Memory     *Memory
+	Containers *Containers
 
 	Extensions []Extension
 }

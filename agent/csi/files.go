@@ -53,6 +53,7 @@ type Volume struct {
 	Content
 	Socket, Dir, PodUID string
 	Memory              *Memory
+	Containers          *Containers
 	// Group may read the files. If it is 0, every user of the pod may, as in a Secret's volume.
 	Group  int
 	Logger *slog.Logger
@@ -179,7 +180,7 @@ func (d *driver) startWriter(target string, c Content, group int) *writer {
 	w.failure.Store(new(errors.New("the agent has none yet; `chancery why NAMESPACE/POD` tells why")))
 	v := Volume{
 		Content: c, Socket: d.Socket, Dir: target, PodUID: w.podUID, Memory: d.Memory, Group: group,
-		Logger: d.Logger.With("pod_uid", w.podUID),
+		Containers: d.Containers, Logger: d.Logger.With("pod_uid", w.podUID),
 	}
 	d.Memory.count(v, 1)
 	v.Report = func(err error) {

@@ -6,6 +6,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/internal/limits"
 	"github.com/chancery-project/chancery/internal/notify"
@@ -87,7 +89,8 @@ func (w *PodIndex) putOnNode(old, p *pod) {
 		old = n.pods[i]
 		n.pods[i] = p
 		sameDetails := (*podwatch.Pod)(old).SameDetails((*podwatch.Pod)(p))
-		if old.Template == p.Template && probedAddress(old) == probedAddress(p) && sameDetails {
+		sameStatus := probedAddress(old) == probedAddress(p) && proto.Equal(signalOf(old), signalOf(p))
+		if old.Template == p.Template && sameStatus && sameDetails {
 			return // the agent's list has nothing else that can change
 		}
 	}
@@ -138,7 +141,7 @@ func (w *PodIndex) listOf(
 				list.Pods = append(list.Pods, &chanceryv1.NodePod{
 					Uid: p.UID, Namespace: p.Namespace, Name: p.Name, ServiceAccount: p.Account, Labels: p.Labels,
 					Probe: p.Probe, Ip: probedAddress(p), KeysInMemory: p.KeysInMemory,
-					Registrations: registrationsOf(p),
+					Registrations: registrationsOf(p), Signal: signalOf(p),
 				})
 			}
 		}
@@ -177,4 +180,18 @@ func probedAddress(p *pod) string {
 		return ""
 	}
 	return p.Addresses[0].String()
+}
+
+// signalOf returns the signal that a pod asks for, or nil.
+func signalOf(p *pod) *chanceryv1.PodSignal {
+	profile := (*podwatch.Pod)(p).Reload()
+	if profile == nil || profile.Target.Signal == "" {
+		return nil
+	}
+	t := profile.Target
+	_, deleted := (*podwatch.Pod)(p).Deletion()
+	return &chanceryv1.PodSignal{
+		Name: t.Signal, Container: t.Container, ContainerId: t.ID, Volumes: t.Volumes,
+		Ready: !profile.ReadySince.IsZero() && !deleted,
+	}
 }

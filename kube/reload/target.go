@@ -5,9 +5,16 @@ import (
 	"fmt"
 	"path"
 	"slices"
+	"strings"
 
 	corev1 "k8s.io/api/core/v1"
+
+	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/internal/text"
 )
+
+// These bound what a pod adds to the list of its node. The CSI driver mounts no more volumes, and no ID is longer.
+const maxVolumes, maxID = 8, 100
 
 // Target is the container that gets a pod's signal.
 type Target struct {
@@ -24,12 +31,13 @@ func targetOf(o *corev1.Pod, r Request) (Target, error) {
 		finishes := i < len(o.Spec.InitContainers) && c.RestartPolicy == nil
 		t := Target{Signal: r.Signal, Container: c.Name}
 		for _, m := range c.VolumeMounts {
-			if hasFiles(volumeOf(o, m.Name)) && path.Clean(m.SubPath+m.SubPathExpr) == "." {
-				t.Volumes = append(t.Volumes, m.Name)
+			whole := path.Clean(m.SubPath+m.SubPathExpr) == "."
+			if whole && len(t.Volumes) < maxVolumes && hasFiles(volumeOf(o, m.Name)) {
+				t.Volumes = collect.AppendNew(t.Volumes, m.Name)
 			}
 		}
 		if s := statusOf(o, c.Name); s.State.Running != nil {
-			t.ID = s.ContainerID
+			t.ID = strings.Clone(text.Clip(s.ContainerID, maxID))
 		}
 		if !finishes && len(t.Volumes) > 0 && (r.Container == "" || r.Container == c.Name) {
 			found = append(found, t)

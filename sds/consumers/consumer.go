@@ -22,6 +22,10 @@ type consumer struct {
 	replaced  time.Time // when another writer last wrote its directory; see Wrote
 	reloading time.Time // until when it may be reloading its program
 	crlGap    crlGap
+
+	// These are for a volume whose pod asks for a signal.
+	awaitsAck  bool // its writer has yet to say whether it signals the pod
+	unsignaled bool // see AcknowledgeRequest.unsignaled
 }
 
 // holds reports whether any stream may still have a version of an SVID: the stream's last ACK was for that version, or

@@ -27,7 +27,7 @@ func (results probeResults) assurance(c *consumer) string {
 		return syncwire.Delivered + ": " + text.Clip(unproven, maxMessage)
 	case c.usesSDS():
 		return syncwire.AcknowledgedByProxy
-	case c.dir.Identity != "" && c.dir.Unconfirmed == "":
+	case c.awaitsAck || (c.dir.Identity != "" && c.dir.Unconfirmed == ""):
 		return syncwire.Acknowledged
 	case c.dir.Unconfirmed != "":
 		return syncwire.Delivered + ": " + c.dir.Unconfirmed

@@ -29,6 +29,8 @@ func (s *Stream) Feeds(r *delivery.AcknowledgeRequest) {
 	defer t.mu.Unlock()
 	c.reloading = time.Time{}
 	c.crlGap.set(text.Clip(r.GetCrlGap(), maxMessage))
+	c.awaitsAck = false
+	c.unsignaled = c.dir.Volume && r.GetUnsignaled()
 	p := program{Identity: pathOf(r.GetSpiffeId()), Unconfirmed: text.Clip(r.GetUnconfirmed(), maxMessage)}
 	if !slices.ContainsFunc(c.SVIDs, func(h handed) bool { return pathOf(h.Name) == p.Identity }) {
 		return
@@ -39,6 +41,26 @@ func (s *Stream) Feeds(r *delivery.AcknowledgeRequest) {
 		c.dir.program = p
 		t.modified()
 	}
+}
+
+// ExpectsSignal records that the stream is for a volume whose pod asks for a signal. Its files do not count as
+// unconfirmed before the first acknowledgment, or each new pod would make a rotation wait for readers.
+func (s *Stream) ExpectsSignal() {
+	s.table.mu.Lock()
+	defer s.table.mu.Unlock()
+	s.of.awaitsAck = s.of.dir.Identity == ""
+}
+
+// Unsignaled returns the connected volumes whose pod cannot get its signal. Message says why.
+func (t *Table) Unsignaled() (all []Failing) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, c := range t.rows.live {
+		if c.unsignaled && len(c.streams) > 0 {
+			all = append(all, Failing{Name: c.name(), Pod: c.Pod, Message: c.dir.Unconfirmed, Writer: true})
+		}
+	}
+	return all
 }
 
 // Listeners are the probes of one identity, in one pod or outside any.

@@ -6,16 +6,30 @@ import (
 	"os"
 	"strconv"
 	"strings"
+	"time"
 )
 
 // ErrNoProcess means that no running process has a PID, or that /proc hides it.
 var ErrNoProcess = errors.New("no such process")
 
+// ProcessWith identifies the process that now has a PID. The result has only PID and Start.
+func ProcessWith(pid int32) Peer { return Peer{PID: pid, Start: startOf(Peer{PID: pid})} }
+
+// Started returns when a running process started, to a hundredth of a second. It is zero if that is unknown.
+func (p Peer) Started() time.Time {
+	now := time.Now() // first, so that a delay cannot make the process seem younger
+	uptime, _ := os.ReadFile("/proc/uptime")
+	var seconds float64
+	if _, err := fmt.Sscan(string(uptime), &seconds); err != nil || p.Start>>63 != 0 {
+		return time.Time{}
+	}
+	return now.Add(-time.Duration((seconds - float64(p.Start)/100) * float64(time.Second)))
+}
+
 // PeerOfProcess describes a running process of this PID namespace as if it had just connected. The error is
 // ErrNoProcess for a zombie, and for a thread that does not lead its process.
 func PeerOfProcess(pid int32) (Peer, error) {
-	p := Peer{PID: pid}
-	p.Start = startOf(p)
+	p := ProcessWith(pid)
 	status := statusOf(pid)
 	p.executable = executableOf(p)
 	uids := status["Uid"]

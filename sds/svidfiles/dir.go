@@ -24,7 +24,7 @@ const (
 	nextLink     = "..data.new"
 	setPrefix    = "..set-"
 	setTime      = "20060102T150405.000000000"
-	reloadedMark = "..reloaded" // exists in a set once the program has been told to reload it
+	reloadedMark = "..reloaded" // exists in a set once it was reloaded, and has the Reloader's name
 )
 
 var setName = regexp.MustCompile(`^\.\.set-\d{8}T\d{6}\.\d{9}$`)
@@ -47,6 +47,8 @@ type directory struct {
 	access Access
 	volume bool    // see Config.Volume
 	held   *handle // the open, locked directory; nil until open succeeds
+
+	reloader string // see Writer.SetReloader
 
 	swapped time.Time              // when this process last replaced the set; zero if it has not
 	set     string                 // the name of the set that it last wrote
@@ -377,8 +379,12 @@ func (d *directory) reloaded() bool {
 		return false
 	}
 	defer set.close()
-	_, err = set.Lstat(reloadedMark)
-	return err == nil
+	if d.reloader == "" { // the mark may be another user's, and unreadable
+		_, err = set.Lstat(reloadedMark)
+		return err == nil
+	}
+	by, _ := set.read(reloadedMark, isRegular)
+	return string(by) == d.reloader
 }
 
 // markReloaded records in the current set that the program has been told to reload it.
@@ -388,7 +394,7 @@ func (d *directory) markReloaded() error {
 		return err
 	}
 	defer set.close()
-	return set.create(reloadedMark, nil, func(f *os.File) error { return f.Chmod(0o600) })
+	return set.note(reloadedMark, []byte(d.reloader))
 }
 
 // explainAccess adds a remedy to a file system error.

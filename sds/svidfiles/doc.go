@@ -110,6 +110,9 @@
 // The CSI driver's writer writes only to the volume's own tmpfs. If that is unmounted on the node, running containers
 // still get their updates until the driver restarts, and the server's status reports the pod.
 //
+// Its Reloader is csi.Program, if the pod asks for a signal. Containers mount a volume read-only, so access times say
+// nothing about them, and a signaled container counts as confirmed.
+//
 // # Other servers
 //
 // The writer also works with another Workload API server, but that server does not learn whether the write and the

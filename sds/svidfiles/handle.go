@@ -164,6 +164,12 @@ func (h *handle) create(name string, data []byte, finish func(*os.File) error) e
 	return errors.Join(err, out.Close())
 }
 
+// note replaces a file with the writer's own state.
+func (h *handle) note(name string, data []byte) error {
+	_ = h.Remove(name) // if it remains, create fails
+	return h.create(name, data, func(f *os.File) error { return f.Chmod(0o600) })
+}
+
 // maxStored bounds a file that is read back. A larger one counts as changed.
 const maxStored = 32 << 20
 

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"os"
 	"slices"
 	"strings"
 	"time"
@@ -45,7 +44,7 @@ func (w *Writer) unread() (why string) {
 	}
 	defer set.close()
 	data, hasRoots := set.read(rootsFile, isRegular)
-	if !hasRoots || w.cfg.Reloader == nil {
+	if !hasRoots || w.cfg.Reloader == nil || w.cfg.Volume { // a container's reads never show, but those of a backup do
 		return ""
 	}
 	blocks := slices.Sorted(strings.SplitSeq(string(data), "-----BEGIN"))
@@ -70,8 +69,7 @@ func (w *Writer) unread() (why string) {
 	}
 	if r != stored {
 		data, _ = json.Marshal(r)
-		_ = w.dir.held.Remove(readsFile) // if it remains, create fails
-		if w.dir.held.create(readsFile, data, func(f *os.File) error { return f.Chmod(0o600) }) != nil {
+		if w.dir.held.note(readsFile, data) != nil {
 			return cannotTell
 		}
 	}

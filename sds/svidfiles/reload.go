@@ -19,6 +19,30 @@ type Reloader interface {
 // ErrReloadPending is the result of a job that had to leave its reload to the next one. It is no failure.
 var ErrReloadPending = errors.New("the program has not reloaded the files yet")
 
+// Deferred is the error of a Reloader that cannot reload its program yet. It is no failure, so the job runs again only
+// when Config.Outdated says so.
+type Deferred struct {
+	Why   string // the program may not have the files; empty if it has them, or reads them when it starts
+	Fault bool   // somebody must correct that
+}
+
+func (d *Deferred) Error() string { return d.Why }
+
+// SetReloader replaces Config.Reloader. The files count as reloaded only if a Reloader of the same name has done that.
+func (w *Writer) SetReloader(r Reloader, name string) {
+	if w.reload != nil && name != w.dir.reloader {
+		w.reload.set = "" // its result no longer counts
+	}
+	w.cfg.Reloader = r
+	w.dir.reloader = name
+}
+
+// Reloads reports whether the writer has a Reloader.
+func (w *Writer) Reloads() bool { return w.cfg.Reloader != nil }
+
+// Remember stores a Reloader's state in a file beside the sets.
+func (w *Writer) Remember(name, state string) error { return w.dir.held.note(name, []byte(state)) }
+
 // reload is a running call of the Reloader.
 type reload struct {
 	set   string           // the name of the set that it is for
@@ -36,7 +60,8 @@ func (w *Writer) Reload(ctx context.Context) error {
 		w.reload = &reload{set: w.dir.currentName(), grace: time.After(reloadGrace), done: make(chan error, 1)}
 		done := w.reload.done
 		written := w.dir.written()
-		go func() { done <- w.cfg.Reloader.Reload(ctx, written) }()
+		reloader := w.cfg.Reloader
+		go func() { done <- reloader.Reload(ctx, written) }()
 	}
 	for r := w.reload; ; {
 		// A new job interrupts the wait only after the grace period. A nil channel blocks.
@@ -64,11 +89,14 @@ func (w *Writer) reloadEnded(set string, err error) error {
 	if _, ok := w.cfg.Reloader.(Command); ok && set == w.dir.currentName() {
 		w.dir.acceptEdits()
 	}
+	_, deferred := errors.AsType[*Deferred](err)
 	switch {
-	case err != nil:
+	case err != nil && !deferred:
 		return fmt.Errorf("the files are written, but the reload failed: %w", err)
 	case set != w.dir.currentName():
 		return ErrReloadPending
+	case deferred:
+		return err
 	}
 	if err := w.dir.markReloaded(); err != nil {
 		w.cfg.Warn(w.explain(fmt.Errorf("recording the reload, which may be repeated: %w", err)))

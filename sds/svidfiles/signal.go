@@ -65,11 +65,8 @@ func (s Signal) Reload(ctx context.Context, written time.Time) error {
 		defer p.Release()
 		started, err = checkProcess(pid, info)
 	}
-	if err == nil && !started.After(written.Add(startSlack)) {
-		err = p.Signal(s.Signal)
-		if err == nil && s.Signal == signals["USR2"] {
-			clock.Sleep(ctx, haproxyReload)
-		}
+	if err == nil && !StartedAfter(started, written) {
+		err = Send(ctx, p, s.Signal)
 	}
 	if errors.Is(err, os.ErrProcessDone) {
 		return notRunning{fmt.Errorf("pid file %s is stale: process %d is not running", s.PIDFile, pid)}
@@ -77,6 +74,18 @@ func (s Signal) Reload(ctx context.Context, written time.Time) error {
 		return fmt.Errorf("pid file %s: cannot signal process %d: %w", s.PIDFile, pid, err)
 	}
 	return nil
+}
+
+// StartedAfter reports whether a process certainly started after the files were written.
+func StartedAfter(started, written time.Time) bool { return started.After(written.Add(startSlack)) }
+
+// Send signals a process, and returns once that can take the signal again.
+func Send(ctx context.Context, p *os.Process, signal os.Signal) error {
+	err := p.Signal(signal)
+	if err == nil && signal == signals["USR2"] {
+		clock.Sleep(ctx, haproxyReload)
+	}
+	return err
 }
 
 // readPID parses the first line of a pid file. Some programs, such as PostgreSQL, write more.

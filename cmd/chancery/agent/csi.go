@@ -43,6 +43,7 @@ func CSICommand(extensions []csi.Extension) *cobra.Command {
 			}
 			g, ctx := errgroup.WithContext(cmd.Context())
 			c.Memory = csi.NewMemory(ctx)
+			c.Containers = &csi.Containers{Of: agent.NewAttestor("").Container}
 			g.Go(func() error { return csi.Serve(ctx, c) })
 			// Serve the same driver a second time, under the name that pods of SPIRE's chart refer to.
 			if asSPIFFE {

@@ -96,6 +96,7 @@ type flags struct {
 	latest       extras            // those of the current response
 	tokenOrigins *delivery.Origins // of the latest response with JWT-SVIDs
 	volume       *csi.Volume       // nil outside the CSI driver
+	program      *csi.Program      // signals the volume's pod; nil outside the CSI driver
 	crls         *csi.CRLs         // the CRLs that the volume has; nil if it has none
 }
 

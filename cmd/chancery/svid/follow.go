@@ -275,9 +275,14 @@ func (s *sink) job(ctx context.Context, all response) func() error {
 		if errors.Is(err, svidfiles.ErrReloadPending) {
 			return err
 		}
+		deferred, isDeferred := errors.AsType[*svidfiles.Deferred](err)
+		if isDeferred {
+			err = nil
+		}
 		s.report(err)
 		ack.Error = ""
 		ack.Unconfirmed = ""
+		ack.Unsignaled = isDeferred && deferred.Fault
 		// An acknowledgment has an error, or the reason why no program is known to use the files, or neither.
 		switch {
 		case errors.Is(err, svidfiles.ErrNotRunning) && s.reloaded: // it reads the files when it starts again
@@ -286,7 +291,9 @@ func (s *sink) job(ctx context.Context, all response) func() error {
 			ack.Error = strings.ToValidUTF8(err.Error(), "?")
 		case s.writer == nil:
 			ack.Unconfirmed = "it only printed its SVID, for an unknown program"
-		case s.files.Reloader == nil:
+		case isDeferred:
+			ack.Unconfirmed = deferred.Why
+		case !s.writer.Reloads():
 			ack.Unconfirmed = "its writer reloads no program"
 		default:
 			s.reloaded = true

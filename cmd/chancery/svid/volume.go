@@ -25,12 +25,14 @@ func WriteVolume(ctx context.Context, v csi.Volume) error {
 		Dir: v.Dir, Formats: []string{v.Format}, Password: volumePassword, Access: svidfiles.VolumeAccess(v.Group),
 		Warn: func(err error) { warn(stderr, err) }, Volume: true,
 	}}
-	f.files.Outdated = func() bool { return f.crls != nil && !v.Memory.Suits(f.crls) }
+	f.program = csi.NewProgram(v)
+	f.files.Outdated = func() bool { return (f.crls != nil && !v.Memory.Suits(f.crls)) || f.program.Outdated() }
 	return f.watch(ctx, io.Discard, stderr)
 }
 
-// storeVolume writes a volume's files, with the driver's copy of the CRLs.
+// storeVolume writes a volume's files, with the driver's copy of the CRLs. It also applies the pod's choice of signal.
 func (s *sink) storeVolume(ctx context.Context, r response, c svidfiles.Content) error {
+	s.program.Configure(s.writer, r.details.GetSignal())
 	c.NoCRLs = s.volume.NoCRLs
 	if version := r.details.GetCrlVersion(); version != "" && !c.NoCRLs {
 		shared, err := s.volume.Memory.CRLs(ctx, version, func(room int64) (*delivery.FetchCRLsResponse, error) {

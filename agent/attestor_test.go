@@ -52,6 +52,39 @@ func TestCgroups(t *testing.T) {
 	}
 }
 
+func TestTheContainerOfACgroup(t *testing.T) {
+	id := strings.Repeat("9bca", 16)
+	expand := strings.NewReplacer("OWN_", strings.ReplaceAll(own, "-", "_"), "OWN", own, "OTHER", other, "ID", id,
+		"NEXT", strings.Repeat("1234", 16)).Replace
+	const slice = "0::/kubepods.slice/kubepods-podOWN_.slice/"
+	for cgroups, found := range map[string]bool{
+		"0::/kubepods/burstable/podOWN/ID\n":                                               true,
+		"5:rdma:/\n4:cpu:/kubepods/podOWN/crio-ID\n3:pids:/kubepods/podOWN/crio-ID\n0::/":  true,
+		"3:pids:/system.slice/containerd.service/kubepods-podOWN_.slice:cri-containerd:ID": true,
+		"0::/../../kubepods-burstable-podOWN_.slice/cri-containerd-ID.scope":               true,
+		"0::/../../../besteffort/podOWN/ID":                                                true,
+		"0::/kubepods/podOWN/ID/kubepods/podOTHER/NEXT":                                    true,
+
+		slice + "cri-containerd-ID.scope": true,
+		slice + "docker-ID.scope":         true,
+		slice + "crio-ID.scope/container": true,
+		slice + "crio-conmon-ID.scope":    false,
+
+		"0::/kubepods/podOWN/crio-conmon-ID":                         false,
+		"0::/kubepods/podOWN/ID0":                                    false,
+		"0::/kubepods/podOWN/other/ID":                               false,
+		"0::/system.slice/docker-ID.scope":                           false,
+		"4:cpu:/kubepods/podOWN/ID\n3:pids:/kubepods/podOWN/NEXT":    false,
+		"4:cpu:/kubepods/podOWN/ID\n3:pids:/kubepods/podOTHER/ID":    false,
+		"4:cpu:/kubepods/podOWN/ID\n3:pids:/kubepods/podOWN/monitor": false,
+	} {
+		pod, got := newAttestor("", "0::/").Container(expand(cgroups))
+		if (found && (pod != own || got != id)) || (!found && pod+got != "") {
+			t.Errorf("%q: got container %q of pod %q", cgroups, got, pod)
+		}
+	}
+}
+
 // With cgroup v1, a node that is a container sees its host's paths.
 func TestNestedNodes(t *testing.T) {
 	const (

@@ -14,17 +14,15 @@ import (
 	"github.com/chancery-project/chancery/sds/svidfiles"
 )
 
-const (
-	// readyFile exists in a volume once its pod has been ready, and has the ID of the last container that was.
-	readyFile = "..ready"
-	// patience is how long a program may take to handle its signal, and the pod's status to follow a container's exit.
-	patience = time.Minute
-)
+// readyFile exists in a volume once its pod has been ready, and has the ID of the last container that was.
+const readyFile = "..ready"
 
 // Program is the svidfiles.Reloader of a volume. It signals the container that the volume's pod names. It is safe for
 // concurrent use.
 type Program struct {
 	volume Volume
+	// patience is how long a program may take to handle its signal, and the pod's status to follow a container's exit.
+	patience time.Duration
 
 	mu      sync.Mutex // guards all below
 	request *delivery.Signal
@@ -41,7 +39,7 @@ type Program struct {
 // NewProgram returns the Program of a volume. It continues from the state that an earlier process has left there.
 func NewProgram(v Volume) *Program {
 	id, _ := os.ReadFile(filepath.Join(v.Dir, readyFile))
-	return &Program{volume: v, readyID: string(id)}
+	return &Program{volume: v, patience: time.Minute, readyID: string(id)}
 }
 
 // Configure gives the volume's writer the reload that the pod now asks for, or none. s may be nil.
@@ -107,7 +105,7 @@ func (p *Program) attempt(ctx context.Context, send bool) *svidfiles.Deferred {
 	if err != nil {
 		return unconfirmed(true, "cannot be signaled: %v", err)
 	} else if process == nil {
-		overdue := time.Since(p.missing) > patience
+		overdue := time.Since(p.missing) > p.patience
 		if p.process != nil && (!overdue || !r.GetReady()) { // it has exited
 			return new(svidfiles.Deferred)
 		}
@@ -121,7 +119,7 @@ func (p *Program) attempt(ctx context.Context, send bool) *svidfiles.Deferred {
 	}
 	started := p.process.Started()
 	hasFiles := svidfiles.StartedAfter(started, p.written)
-	starting := !wasReady || time.Since(started) < patience
+	starting := !wasReady || time.Since(started) < p.patience
 	if p.readyID == "" && !hasFiles {
 		return unconfirmed(false, "gets its signal once the pod is ready")
 	}

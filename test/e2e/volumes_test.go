@@ -13,11 +13,14 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
 	"github.com/container-storage-interface/spec/lib/go/csi"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"sigs.k8s.io/yaml"
 
 	"github.com/chancery-project/chancery/test/internal/manual"
 	"github.com/chancery-project/chancery/test/process"
@@ -224,19 +227,30 @@ func (s *volumeSite) unpublish(p Pod) {
 	})
 }
 
-// guidesNginx runs the guide's config on a volume. The result reloads it as the guide's loop does, and calls it.
-func (s *volumeSite) guidesNginx() (call func(client tls.Certificate) string) {
+// guidesNginx runs the guide's pod, as a kubelet would. The CSI driver reloads its nginx. The result calls it.
+func (s *volumeSite) guidesNginx() (_ Pod, call func(client tls.Certificate) string) {
 	t := s.t
-	p := s.mount("nginx")
+	_, manifest, _ := strings.Cut(manual.Blocks(t, "identities/files.md", "A pod's volume", "sh")[0], "\n")
+	documents := strings.Split(manifest, "---\n")
+	var pod corev1.Pod
+	var config corev1.ConfigMap
+	check(t, errors.Join(yaml.Unmarshal([]byte(documents[0]), &pod), yaml.Unmarshal([]byte(documents[1]), &config)))
+	delete(pod.Annotations, "chancery.dev/probe") // the pod has no address, and the signal alone must confirm it
+	pod.Spec.NodeName = "n1"
+	pod.Spec.ServiceAccountName = pod.Name
+	s.site.kube.ServiceAccount(t, "default", pod.Name)
+	pods := s.site.kube.Client.CoreV1().Pods("default")
+	created := pkitest.Must(pods.Create(t.Context(), &pod, metav1.CreateOptions{}))
+	p := Pod{Namespace: "default", Name: pod.Name, UID: string(created.UID)}
+	s.publish(p)
+
 	address := process.FreeAddr(t)
-	manifest := manual.Blocks(t, "identities/files.md", "A pod's volume", "sh")[0]
-	_, config, _ := strings.Cut(manifest, "nginx.conf: |")
-	config, _, _ = strings.Cut(config, "---")
-	config = strings.NewReplacer(" /tmp/", " "+s.dir+"/", " /tls/", " "+s.file(p, ""), "8443", address).Replace(config)
-	writeFile(t, filepath.Join(s.dir, "nginx.conf"), config, 0o600)
-	loaded := pkitest.Must(os.Readlink(s.file(p, "..data")))
-	nginx := StartProcess(t, ProcessConfig{Name: "nginx", Path: Tool(t, "nginx"), Dir: s.dir,
-		Args: []string{"-p", s.dir, "-e", "stderr", "-c", filepath.Join(s.dir, "nginx.conf")}})
+	paths := strings.NewReplacer(" /tmp/", " "+s.dir+"/", " /tls/", " "+s.volume(p)+"/", "8443", address)
+	writeFile(t, filepath.Join(s.dir, "nginx.conf"), paths.Replace(config.Data["nginx.conf"]), 0o600)
+	id := strings.Repeat("ab", 32)
+	writeFile(t, filepath.Join(s.dir, "nginx.cgroup"), "0::/kubepods/pod"+p.UID+"/"+id+"\n", 0o600)
+	nginx := s.start("nginx", `mount --bind nginx.cgroup /proc/$$/cgroup && exec `+Tool(t, "nginx")+
+		` -p "$1" -e stderr -c "$1/nginx.conf"`)
 	nginx.WaitFor(t, waitTimeout, "listens", func() error {
 		conn, err := net.Dial("tcp", address)
 		if err == nil {
@@ -244,13 +258,10 @@ func (s *volumeSite) guidesNginx() (call func(client tls.Certificate) string) {
 		}
 		return err
 	})
-	return func(client tls.Certificate) string {
-		if current := pkitest.Must(os.Readlink(s.file(p, "..data"))); current != loaded {
-			loaded = current
-			check(t, nginx.Signal(syscall.SIGHUP))
-		}
-		return nginxVerdict(address, client)
-	}
+	status := `{"status": {"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}], "containerStatuses":
+		[{"name": "nginx", "containerID": "containerd://` + id + `", "state": {"running": {}}}]}}`
+	pkitest.Must(pods.Patch(t.Context(), p.Name, types.MergePatchType, []byte(status), metav1.PatchOptions{}, "status"))
+	return p, func(client tls.Certificate) string { return nginxVerdict(address, client) }
 }
 
 func TestTheGuidesNginx(t *testing.T) {
@@ -264,12 +275,31 @@ func TestTheGuidesNginx(t *testing.T) {
 	}
 	t.Run("through a root rotation", func(t *testing.T) {
 		s := startVolumeSite(t, nil)
-		client := s.mount("client")
-		call := s.guidesNginx()
-		first := s.svid(client)
-		s.rotateRoot(client, func() error { return contains(call(s.svid(client)), "hello") })
-		Eventually(t, waitTimeout, "the old root is gone", func() error { return contains(call(first), "400") })
-		checksCRLs(s, call, client)
+		p, call := s.guidesNginx()
+		counts := func(as string) {
+			Eventually(t, waitTimeout, "the volume counts as "+as, func() error {
+				return contains(s.admin("why", "default/hello"), "volume tls: "+as)
+			})
+		}
+		counts("confirmed")
+		s.site.patch(p, `{"annotations": {"chancery.dev/reload": null}}`)
+		counts("unconfirmed: its writer reloads no program")
+		s.site.patch(p, `{"annotations": {"chancery.dev/reload": "HUP:nginx"}}`)
+		counts("confirmed")
+
+		s.agent.Kill()
+		s.driver.Kill()
+		s.startAgent()
+		s.startDriver()
+		first := s.svid(p)
+		MustRun(t, "rotate", "start", "--root", "--now", "-c", s.ca.Config)
+		Eventually(t, waitTimeout, "the rotation ends without an override", func() error {
+			if err := errors.Join(contains(call(first), "400"), contains(call(s.svid(p)), "hello")); err != nil {
+				return fmt.Errorf("%w\n%s", err, s.admin("rotate", "status"))
+			}
+			return nil
+		})
+		checksCRLs(s, call, s.mount("client"))
 	})
 	t.Run("with an intermediate under an external root", func(t *testing.T) {
 		root := authority(t, "root", p256(t), nil)
@@ -281,7 +311,7 @@ func TestTheGuidesNginx(t *testing.T) {
 		writeFile(t, file, string(pem.EncodeToMemory(&pem.Block{Type: "X509 CRL", Bytes: crl})), 0o600)
 		s.ca.declare(t, "{name: root, files: ["+file+"]}")
 		client := s.mount("client")
-		call := s.guidesNginx()
+		_, call := s.guidesNginx()
 		Eventually(t, waitTimeout, "nothing is revoked", func() error { return contains(call(s.svid(client)), "hello") })
 		checksCRLs(s, call, client)
 	})

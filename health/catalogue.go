@@ -655,11 +655,12 @@ var Catalogue = slices.Concat([]Entry{
 		"Correct the annotation in the pod's template, or add the key type to `profile.keyTypes` " +
 			"(docs/identities/use-an-identity.md#key-types-and-lifetimes)."},
 	{"program.failing", both,
-		"A program does not use what its agent delivers: its reload fails, it rejects an update or a certificate, it " +
-			"reads a `crl.pem` that lacks a CA, or it still serves an SVID that was replaced. Critical if that SVID " +
-			"has expired.",
+		"A program does not use what its agent delivers: its reload fails, its pod cannot get its signal, its writer " +
+			"has died, it rejects an update or a certificate, it reads a `crl.pem` that lacks a CA, or it still serves " +
+			"an SVID that was replaced. Critical if that SVID has expired.",
 		"Correct the named program's configuration or its reload (docs/operate/rotation.md#probes). `chancery why " +
-			"NAMESPACE/POD` or `chancery why MACHINE` has the details. " + rescueStale},
+			"NAMESPACE/POD` or `chancery why MACHINE` has the details. For a writer that has died, see " +
+			"docs/identities/files.md#a-dead-writer. " + rescueStale},
 	{"program.stale-roots", warns,
 		"A probe shows that a program lacks the new roots, or access times suggest it. Such a program still trusts " +
 			"the old root, and accepts peers under a new one only through a cross-certificate.",

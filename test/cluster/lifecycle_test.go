@@ -15,6 +15,7 @@ var lifecycle = []struct {
 	{"start a download from outside", startDownload},
 	{"deploy nginx with a volume", deployNginxWithVolume},
 	{"upgrade", upgradeRelease},
+	{"deploy nginx with a signal", deployNginxWithSignal},
 	{"deploy slow pods", deploySlowPods},
 	{"add a node", growCluster},
 	{"prepare for production", prepareForProduction},

@@ -69,13 +69,29 @@ func testGroups(n *node) {
 	n.await(why+"-n demo --from deployment/client --to web", "The call from demo/client-")
 }
 
-// deployNginxWithVolume follows the guide, and makes a judge call that pod until the end of TestLifecycle.
+// reloadLoop is how nginx followed its volume in the guide of the last release, which signals no pod.
+const reloadLoop = `command: [sh, -c, 'loaded=$(readlink /tls/..data); while sleep 1; do
+      current=$(readlink /tls/..data); if [ "$current" != "$loaded" ]; then kill -HUP 1; loaded=$current; fi;
+      done & exec nginx -e stderr -c /config/nginx.conf']`
+
+// deployNginxWithVolume deploys a pod whose volume has to outlast the upgrade.
 func deployNginxWithVolume(n *node) {
-	const task = "call=mtls://hello:8443"
-	manifest := n.documented("docs/identities/files.md", "A pod's volume")
+	deployNginx(n, "hello", "chancery.dev/reload: HUP", "",
+		"command: [nginx, -e, stderr, -c, /config/nginx.conf]", reloadLoop)
+}
+
+// deployNginxWithSignal deploys a pod that only the signals keep from serving an expired SVID.
+func deployNginxWithSignal(n *node) { deployNginx(n, "signaled") }
+
+// deployNginx follows the guide, with some pairs of old and new text. A judge calls that pod until the end of
+// TestLifecycle.
+func deployNginx(n *node, name string, changes ...string) {
+	manifest := strings.NewReplacer(append(changes, "nginx:stable", "images.test/judge:1", ": hello", ": "+name,
+		"pod/hello", "pod/"+name)...).Replace(n.documented("docs/identities/files.md", "A pod's volume"))
 	n.sh(`kubectl() { command kubectl -n canary "$@"; }
-		` + strings.ReplaceAll(manifest, "nginx:stable", "images.test/judge:1"))
-	n.await("kubectl -n canary exec visitor -- judge once=mtls://hello:8443", "ok once")
-	n.sh("kubectl -n canary exec visitor -- sh -c 'judge " + task + " >/proc/1/fd/1 2>&1 &'")
-	n.await("kubectl -n canary logs visitor --tail 50", "ok "+task)
+		` + manifest)
+	url := "mtls://" + name + ":8443"
+	n.await("kubectl -n canary exec visitor -- judge once="+url, "ok once")
+	n.sh("kubectl -n canary exec visitor -- sh -c 'judge call=" + url + " >/proc/1/fd/1 2>&1 &'")
+	n.await("kubectl -n canary logs visitor --tail 50", "ok call="+url)
 }

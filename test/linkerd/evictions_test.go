@@ -140,6 +140,7 @@ func (d *deployments) replaceEvicted() (owners []string) {
 		delete(d.pods, ip)
 		d.mu.Unlock()
 		p.stop()
+		d.terminate(o)
 		check(d.T, pods.Delete(d.Context(), o.Name, *metav1.NewDeleteOptions(0)))
 		d.add(o.Spec.ServiceAccountName)
 		owners = append(owners, o.Spec.ServiceAccountName)

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/chancery-project/chancery/ca/document/wait"
 	"github.com/chancery-project/chancery/test/process"
 )
 
@@ -25,11 +26,12 @@ type restartsTest struct {
 	alone     time.Duration // what a rotation took with proxies alone; zero if that part has not run
 	deployed  map[string]bool
 	evictions evictionLog
+	waits     string // what the gates have waited for
 }
 
 // TestRestarts rotates the root under programs that are signaled or restarted. With the default waits, that takes
-// hours. KUBELET_SYNC=2s gives the kubelet and the servers that period instead of a minute. From the first restarts on,
-// it also shortens the wait for readers and restarts.timeout. Each part deploys what it needs, so it can run alone.
+// hours. KUBELET_SYNC=2s gives the kubelet and the servers that period instead of a minute, and also shortens SVIDs,
+// restarts.timeout and the other waits. Each part deploys what it needs, so it can run alone.
 func TestRestarts(t *testing.T) {
 	if !process.Full() {
 		t.Skip("takes many minutes; set CHANCERY_FULL=1")
@@ -70,7 +72,7 @@ func (r *restartsTest) install(n *node) {
 	values := " --set certManager.enabled=true,dnsNames.enabled=true"
 	if r.period != "" {
 		values += ",server.config.publishing.kubeletSync=" + r.period + ",server.config.publishing.reread=1s" +
-			",server.config.connections.drainDelay=1s"
+			",server.config.profile.defaultTTL=1m,server.config.profile.maxTTL=1m,server.config.connections.drainDelay=1s"
 	}
 	n.sh("mkdir -m 777 /results; touch /results/{signals,handovers}\n" +
 		n.documented(guide, "Install the chart") + values)
@@ -188,6 +190,7 @@ func (r *restartsTest) await(n *node, filter string) {
 			return nil
 		} else if out != last {
 			last = out
+			r.waits += out
 			n.Logf("%s %.900s", time.Now().UTC().Format(time.TimeOnly), out)
 		}
 		return errors.New(out)
@@ -218,11 +221,14 @@ func (r *restartsTest) timeRotation(n *node) time.Duration {
 	return took
 }
 
-// signals runs with the default wait for readers of files, which would add 40 minutes.
+// signals allows for a later renewal in the phase reissue, whose time is random.
 func (r *restartsTest) signals(n *node) {
 	r.addNginx(n)
-	if took := r.timeRotation(n); r.alone > 0 && took > r.alone+time.Minute {
+	if took := r.timeRotation(n); r.alone > 0 && took > r.alone+max(r.alone/2, 45*time.Second) {
 		n.Errorf("the rotation took %v with nginx, and %v with proxies alone", took, r.alone)
+	}
+	if strings.Contains(r.waits, wait.FileReaders) {
+		n.Error("the rotation has waited for " + wait.FileReaders)
 	}
 	r.evictions.expect(n, nil)
 }

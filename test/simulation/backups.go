@@ -201,6 +201,7 @@ func (s *sim) restore(c *site, b backup, storeLost bool) bool {
 		}
 	}
 	c.restored = true
+	s.imported = time.Now()
 	s.siblingsAgree = false
 	s.dormant = nil
 	c.nextEpoch = later(c.nextEpoch, time.Now()).Add(time.Minute)

@@ -84,6 +84,9 @@ func (s *sim) newSite(name, domain string, replicas int) *site {
 	if s.layout.Secrets && name != "peer" {
 		c.addSecrets()
 	}
+	if s.layout.Restarts && name != "peer" {
+		c.addPods()
+	}
 	return c
 }
 

@@ -17,7 +17,7 @@ func (s *sim) startFromOldFormat(c *site, args []string) bool {
 	format, err := strconv.Atoi(args[0])
 	s.Check(err)
 	// The servers might not start again, or the state has what an old format cannot.
-	if s.disturbed(c) || keyChoices[s.layout.Keys].jwt != "" || s.layout.Secrets {
+	if s.disturbed(c) || keyChoices[s.layout.Keys].jwt != "" || s.layout.Secrets || s.layout.Restarts {
 		return false
 	}
 	s.stopServers(c)

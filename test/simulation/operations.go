@@ -29,7 +29,8 @@ func at(do func(*sim, *site, []string) bool) func(*sim, []string) bool {
 
 // The operations refer to the table through sim.take, so a variable's initializer cannot hold it.
 func init() {
-	operations = slices.Concat(rotationOperations(), stateOperations(), faultOperations(), secretOperations())
+	operations = slices.Concat(rotationOperations(), stateOperations(), faultOperations(), secretOperations(),
+		podOperations())
 }
 
 func rotationOperations() []operation {

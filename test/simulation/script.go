@@ -40,6 +40,7 @@ type Layout struct {
 	Writers        bool          // the machines' workloads acknowledge what they get
 	Pollers        bool          // they write files instead, which a program polls
 	Secrets        bool          // each CA under main's roots has a cert-manager with three Certificates
+	Restarts       bool          // each of them has a cluster with pods that ask for restarts
 }
 
 func (l *Layout) flags() *flag.FlagSet {
@@ -58,6 +59,7 @@ func (l *Layout) flags() *flag.FlagSet {
 	f.BoolVar(&l.Writers, "writers", false, "")
 	f.BoolVar(&l.Pollers, "pollers", false, "")
 	f.BoolVar(&l.Secrets, "secrets", false, "")
+	f.BoolVar(&l.Restarts, "restarts", false, "")
 	return f
 }
 

@@ -28,7 +28,7 @@ type secretParty struct {
 	site     *site
 }
 
-// secretParties returns the programs that read Secrets, the caBundles and the workloads of the family.
+// secretParties returns the programs that read Secrets, the pods and the workloads of the family.
 func (s *sim) secretParties() (all []secretParty) {
 	usable := func(chain []*x509.Certificate) []*x509.Certificate {
 		if !world.Valid(chain[0]) || s.isWithdrawn(serialOf(chain[0])) {
@@ -37,6 +37,7 @@ func (s *sim) secretParties() (all []secretParty) {
 		return chain
 	}
 	for _, c := range s.family() {
+		all = append(all, s.podParties(c)...)
 		for _, x := range c.certificates() {
 			// No gate waits for an expired certificate or a revoked identity.
 			if x.Mounted != nil && world.Valid(x.Mounted.Chain[0]) && !s.leftAsRevoked(x.Mounted) {
@@ -110,10 +111,10 @@ func (s *sim) secretsMayBreak() bool {
 		slices.ContainsFunc(exceptions, s.inWindow) || slices.ContainsFunc(s.family(), s.mistimedCA)
 }
 
-// observeSecrets runs cert-manager, and checks that Secrets and workloads accept each other. A Secret is mended only by
-// a renewal, so a distrust that has begun under an exception may last until the world settles.
+// observeSecrets runs cert-manager and the pods, and checks that Secrets, pods and workloads accept each other. A Secret
+// is mended only by a renewal, so a distrust that has begun under an exception may last until the world settles.
 func (s *sim) observeSecrets() {
-	if !s.layout.Secrets {
+	if !s.layout.Secrets && !s.layout.Restarts {
 		return
 	}
 	for _, c := range s.family() {
@@ -121,6 +122,7 @@ func (s *sim) observeSecrets() {
 			c.certManager.Step()
 		}
 	}
+	s.observePods()
 	next := map[distrust]*standing{}
 	for d, excused := range s.distrusts() {
 		st := s.distrusted[d]

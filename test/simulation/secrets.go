@@ -230,6 +230,9 @@ func (s *sim) skipSecret(c *site, args []string) bool {
 
 // switchSecrets deletes a site's Certificates and turns the feature off, or turns it on and creates them.
 func (s *sim) switchSecrets(c *site, _ []string) bool {
+	if s.layout.Restarts { // the pods cannot do without their Secrets
+		return false
+	}
 	s.layout.Secrets = true
 	if s.disturbed(c) { // a replica that does not restart would keep the other setting
 		return false

@@ -51,7 +51,7 @@ func (s *sim) settle() {
 		if !progress { // a step may be refused until a rotation has ended
 			left = append(left, s.followRemedies()...)
 		}
-		left = append(left, s.unsettledSecrets()...)
+		left = slices.Concat(left, s.unsettledSecrets(), s.unsettledPods())
 		if s.failed() || len(left) == 0 {
 			return
 		}

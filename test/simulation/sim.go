@@ -82,7 +82,9 @@ type sim struct {
 	crossChosen    []string          // the IDs of the roots whose cross-certificates the operator has resumed
 	standing       map[violation]*standing
 	distrusted     map[distrust]*standing
-	blockedSecrets bool // the identity of a Secret has been revoked
+	blockedSecrets bool      // the identity of a Secret has been revoked
+	revokedBroadly time.Time // by when the last revocation was stored that may select a Secret's earlier certificates
+	imported       time.Time // when a backup was last restored
 	overlaps       overlaps
 	turn           int // selects the replica that commands try first
 	names          int // of generated names
@@ -101,20 +103,16 @@ func play(t *testing.T, main Main, job Job, save func(Result)) {
 	shared := newSharingSteps(job.Seed)
 	revocations := newRevocationSteps(job.Seed)
 	secrets := secretSteps{rand.New(rand.NewPCG(job.Seed, 59))}
+	pods := podSteps{rand.New(rand.NewPCG(job.Seed, 61))}
 	if job.Script != "" {
 		var err error
 		if script, err = ParseScript(job.Script); err != nil {
 			t.Fatal(err)
 		}
 	} else {
-		script.Layout = chooseLayout(rand.New(rand.NewPCG(job.Seed, 0)))
-		if job.Ordinary {
-			script.Layout = ordinaryLayout(rand.New(rand.NewPCG(job.Seed, 0)))
-		}
-		script.Layout.Keys = chooseKeys(job.Seed)
+		script.Layout = layoutOf(job)
 		script.Layout.Programs = more.programs
 		script.Layout.Undeclared = revocations.undeclared
-		script.Layout.Secrets = hasSecrets(job.Seed)
 	}
 	world.Run(t, func(w *world.World) {
 		w.AgentExtensions = extensions.Agent()
@@ -164,7 +162,7 @@ func play(t *testing.T, main Main, job Job, save func(Result)) {
 			takeAll(revocations.first(s))
 		}
 		for s.result.Operations < job.Operations && !s.failed() {
-			for _, next := range append(streams, revocations.next, secrets.next) {
+			for _, next := range append(streams, revocations.next, secrets.next, pods.next) {
 				takeAll(next(s))
 			}
 		}
@@ -173,6 +171,18 @@ func play(t *testing.T, main Main, job Job, save func(Result)) {
 			s.describe()
 		}
 	})
+}
+
+// layoutOf returns the parts of a random run's world that follow from its seed alone.
+func layoutOf(job Job) Layout {
+	l := chooseLayout(rand.New(rand.NewPCG(job.Seed, 0)))
+	if job.Ordinary {
+		l = ordinaryLayout(rand.New(rand.NewPCG(job.Seed, 0)))
+	}
+	l.Keys = chooseKeys(job.Seed)
+	l.Secrets = hasSecrets(job.Seed)
+	l.Restarts = hasRestarts(job.Seed)
+	return l
 }
 
 // serve is `chancery server`, without its settings for the whole process.
@@ -206,6 +216,7 @@ func (s *sim) take(step Step) bool {
 			w.program.protected = false
 		}
 	}
+	s.noteForPods(step)
 	op := operationNamed(step[0])
 	done := s.aroundSharing(step[0], func() bool { return op.do(s, step[1:]) })
 	if done && op.kind != "" {
@@ -278,6 +289,7 @@ func (s *sim) maintain() {
 	s.continueLeaks()
 	s.checkPrograms()
 	s.checkAbsent()
+	s.checkRestarts()
 	s.checkStatus()
 	s.checkLeases()
 }

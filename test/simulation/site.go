@@ -41,6 +41,7 @@ type site struct {
 	rotation rotationStatus // the last that a command returned
 	agents   []*world.Agent
 
+	pods           *podCluster        // nil without the layout's Restarts
 	certManager    *world.CertManager // nil if it signs no Secrets
 	secretsChecked string             // the ID of the last rotation that checkSecretsAfterRotation has seen
 

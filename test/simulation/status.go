@@ -45,6 +45,7 @@ func (s *sim) status(c *site) (r report) {
 	}
 	r.Findings = slices.DeleteFunc(r.Findings, func(f finding) bool { return slices.Contains(ofTestMachine, f.ID) })
 	s.checkAlarms(c, r, asked)
+	s.checkPodAlarms(c, r)
 	return r
 }
 

@@ -94,7 +94,7 @@ func (c *CA) UseCertManager(m *CertManager) {
 func (m *CertManager) Create(namespace, name string) {
 	m.Edit(func([]*Certificate) {
 		m.all = append(m.all, &Certificate{Certificate: certmanager.Certificate{
-			Namespace: namespace, Name: name, UID: rand.Text(), Created: time.Now(), Issuing: true,
+			Namespace: namespace, Name: name, SecretName: name, UID: rand.Text(), Created: time.Now(), Issuing: true,
 		}})
 	})
 }
@@ -293,6 +293,7 @@ func (c *Certificate) sign(ctx context.Context, a *authority.Manager, revocation
 		described: &certmanager.Secret{
 			ID: signer.ID, Serial: leaf.SerialNumber, IssuerKeyID: leaf.AuthorityKeyId, NotBefore: leaf.NotBefore,
 			NotAfter: leaf.NotAfter, DNSNames: leaf.DNSNames, Chain: signer.Issuer.Chain(), Roots: signer.Roots,
+			Signed: time.Now().Truncate(time.Second),
 		},
 	}, nil
 }

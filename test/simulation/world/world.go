@@ -38,6 +38,7 @@ type World struct {
 	network      sockets
 	standIns     sync.Map // of func(*Host) any, by the name that a config gives
 	certManagers sync.Map // the *CertManager of each *Host that has had one
+	pods         sync.Map // the *Pods of each *Host that has asked for one
 	tokens       tokens
 	hosts        []*Host
 	closers      []func() // run after all programs have stopped

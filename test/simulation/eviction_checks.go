@@ -35,7 +35,8 @@ func (s *sim) checkEvictions(c *site) {
 	k.open = slices.DeleteFunc(k.open, func(r *restarting) bool { return r.Owner.Serving(nil) >= r.Owner.Replicas })
 	for _, e := range k.Evictions[k.checked:] {
 		o := e.Owner
-		s.say("    %s evicts %s: %s", e.By.Host.Name, e.Pod.Name, strings.TrimPrefix(e.Event, "Chancery evicted this pod "))
+		why := strings.TrimPrefix(e.Event, "Chancery evicted this pod ")
+		s.say("    %s evicts %s %s", e.By.Host.Name, e.Pod.Name, why)
 		fail := func(kind, problem string) {
 			s.fail("restarts: "+kind, "%s evicted pod %s/%s, %s", e.By.Host.Name, o.Namespace, e.Pod.Name, problem)
 		}
@@ -47,6 +48,8 @@ func (s *sim) checkEvictions(c *site) {
 			fail("unasked", "which has not asked for that, or may not be evicted")
 		case seen && o.Serving(e.Pod) < o.Replicas-1:
 			fail("two down", "while another pod of its owner was down")
+		case s.isPausedFor(c, e):
+			fail("paused", "for a rotation that is paused")
 		case s.restartsBeside(c, e) >= maxRestarts:
 			fail("bound", "while the cluster had all the restarts that it allows")
 		case !s.mayNeedRestart(c, e):
@@ -56,6 +59,13 @@ func (s *sim) checkEvictions(c *site) {
 		k.open = append(k.open, &restarting{Eviction: e})
 		k.checked++
 	}
+}
+
+// isPausedFor reports whether an eviction is for a rotation that the operator has seen paused, and has left so.
+func (s *sim) isPausedFor(c *site, e *world.Eviction) bool {
+	r := c.rotation.Rotation
+	return r != nil && r.Paused != nil && strings.Contains(e.Event, r.ID) && e.Time.Sub(*r.Paused) > sightLag &&
+		c.pods.steered.Before(*r.Paused) && c.pods.blind.Before(*r.Paused) && c.parent == nil
 }
 
 // restartsBeside counts the restarts of other owners that an eviction had to allow for. One that has failed does not
@@ -93,8 +103,8 @@ func (s *sim) mayNeedRestart(c *site, e *world.Eviction) bool {
 		return true
 	case name != volume && k.sources.unknown[name].After(from):
 		return true
-	case name != volume && len(since) > 1 && e.By.Since.After(since[1].since.Add(-sightLag)): // it never saw that version
-		return true
+	case name != volume && len(since) > 1 && e.By.Since.After(since[1].since.Add(-sightLag)):
+		return true // the server never saw the version that the pod has
 	}
 	return slices.ContainsFunc(k.sources.between(name, from, p.Started.Add(skewMargin)), func(v version) bool {
 		return s.isWorse(c, v.Secret, since[len(since)-1].Secret)

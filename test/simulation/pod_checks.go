@@ -19,8 +19,9 @@ func (s *sim) noteForPods(step Step) {
 	if step[0] == "revoke-all" || (step[0] == "revoke-secret" && slices.Contains(step, "identity")) {
 		s.revokedBroadly = time.Now().Add(time.Minute) // the command may take that long
 	}
+	steers := slices.Contains([]string{"resume", "override", "abort", "rollback", "compromise"}, step[0])
 	for _, c := range s.family() {
-		if c.pods != nil && slices.Contains([]string{"resume", "override", "abort", "rollback"}, step[0]) {
+		if c.pods != nil && steers {
 			c.pods.steered = time.Now()
 		}
 	}
@@ -128,7 +129,7 @@ func (s *sim) checkFailedRestarts(c *site) {
 		}
 		r := c.rotation.Rotation
 		if r != nil && r.Reason != "compromised" && strings.Contains(x.Event, r.ID) && r.Paused == nil {
-			s.fail("restarts: no pause", "pod %s of %s has no ready replacement, and it has a %s", x.Pod.Name, c.Name, r)
+			s.fail("restarts: no pause", "pod %s has no ready replacement, and %s has a %s", x.Pod.Name, c.Name, r)
 		}
 	}
 }

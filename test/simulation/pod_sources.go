@@ -89,7 +89,8 @@ func (s *sim) followSources(c *site) {
 	}
 	best := c.Replicas[0]
 	for _, r := range c.Replicas {
-		if !r.Running() || slices.ContainsFunc(s.faults, func(f *fault) bool { return f.host == r.Host || f.stranded == r.Host }) {
+		affects := func(f *fault) bool { return f.host == r.Host || f.stranded == r.Host }
+		if !r.Running() || slices.ContainsFunc(s.faults, affects) {
 			x.troubled[r.Host] = time.Now()
 		}
 		if x.troubled[r.Host].Before(x.troubled[best.Host]) {

@@ -80,7 +80,8 @@ func (x podSteps) next(s *sim) (steps []Step) {
 	at := pick(x.Rand, append(s.family(), s.site("main"))...).Name
 	one := at + " " + pick(x.Rand, askingOwners...)
 	lasting := " " + pick(x.Rand, "20s", "2m", "5m")
-	hinder := "hinder-pods " + one + " " + pick(x.Rand, "budget", "broken", "broken", "late", "slow", "opt-out") + lasting
+	cause := pick(x.Rand, "budget", "broken", "broken", "late", "slow", "opt-out")
+	hinder := "hinder-pods " + one + " " + cause + lasting
 	return []Step{strings.Fields(pick(x.Rand,
 		"pods "+one+" "+pick(x.Rand, "crash", "crash", "delete", "2", "3"), hinder, hinder,
 		"add-pods "+at+" "+pick(x.Rand, "bare", "job", "sole", "daemon", "cache")+lasting,
@@ -182,7 +183,8 @@ func (s *sim) failPods(c *site, args []string) bool {
 func (s *sim) awaitEviction(c *site, args []string) bool {
 	before := c.pods.checked
 	if s.refresh(c) && c.rotation.Rotation != nil {
-		for end := time.Now().Add(s.duration(args[0])); c.pods.checked == before && time.Now().Before(end) && !s.failed(); {
+		end := time.Now().Add(s.duration(args[0]))
+		for c.pods.checked == before && time.Now().Before(end) && !s.failed() {
 			s.wait(time.Second)
 		}
 	}

@@ -111,8 +111,8 @@ func (s *sim) secretsMayBreak() bool {
 		slices.ContainsFunc(exceptions, s.inWindow) || slices.ContainsFunc(s.family(), s.mistimedCA)
 }
 
-// observeSecrets runs cert-manager and the pods, and checks that Secrets, pods and workloads accept each other. A Secret
-// is mended only by a renewal, so a distrust that has begun under an exception may last until the world settles.
+// observeSecrets runs cert-manager and the pods, and checks that Secrets, pods and workloads accept each other. A
+// Secret is mended only by a renewal, so a distrust that has begun under an exception may last until the world settles.
 func (s *sim) observeSecrets() {
 	if !s.layout.Secrets && !s.layout.Restarts {
 		return

@@ -50,7 +50,8 @@ func (m *Pods) publish() {
 	s := restarts.Snapshot{Namespaces: maps.Clone(m.Namespaces)}
 	for _, o := range m.Owners {
 		for _, p := range o.Pods {
-			if state := (podState{p.Started, p.Ready, p.Deleted, o.Annotation}); p.shown.Pod == nil || p.shown.from != state {
+			state := podState{p.Started, p.Ready, p.Deleted, o.Annotation}
+			if p.shown.Pod == nil || p.shown.from != state {
 				p.shown = shownPod{o.show(p), state}
 			}
 			s.Pods = append(s.Pods, p.shown.Pod)
@@ -95,7 +96,8 @@ func (o *Owner) object(p *Pod) *corev1.Pod {
 	if tls := &x.Spec.Volumes[0]; o.Secret != "" {
 		tls.Secret = &corev1.SecretVolumeSource{SecretName: o.Secret}
 	} else {
-		tls.CSI = &corev1.CSIVolumeSource{Driver: volumes.Driver, VolumeAttributes: map[string]string{volumes.Files: "pem"}}
+		attributes := map[string]string{volumes.Files: volumes.PEM}
+		tls.CSI = &corev1.CSIVolumeSource{Driver: volumes.Driver, VolumeAttributes: attributes}
 	}
 	if o.EmptyDir {
 		scratch := corev1.VolumeSource{EmptyDir: new(corev1.EmptyDirVolumeSource)}
@@ -104,7 +106,8 @@ func (o *Owner) object(p *Pod) *corev1.Pod {
 	x.Spec.Containers = []corev1.Container{{Name: "app", VolumeMounts: []corev1.VolumeMount{{Name: "tls"}}}}
 	if !p.Started.IsZero() {
 		running := &corev1.ContainerStateRunning{StartedAt: metav1.NewTime(p.Started.Truncate(time.Second))}
-		x.Status.ContainerStatuses = []corev1.ContainerStatus{{Name: "app", State: corev1.ContainerState{Running: running}}}
+		state := corev1.ContainerState{Running: running}
+		x.Status.ContainerStatuses = []corev1.ContainerStatus{{Name: "app", State: state}}
 	}
 	if !p.Ready.IsZero() {
 		x.Status.Conditions = []corev1.PodCondition{{

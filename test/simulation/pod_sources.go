@@ -82,8 +82,9 @@ func (s *sim) followSources(c *site) {
 	for _, cert := range c.certificates() {
 		x.record(cert.Name, cert.Stored)
 		x.mounted[cert.Name] = cert.Mounted
-		if cert.Forgotten || cert.Stored == nil || cert.Stalled || c.certManager.Unreachable.Get() != world.Working ||
-			c.certManager.Down.Get() != world.Working {
+		recreated := len(x.versions[cert.Name]) > 1 && time.Since(cert.Created) < deliveryLag
+		if cert.Forgotten || (cert.Stored == nil && len(x.versions[cert.Name]) > 0) || recreated || cert.Stalled ||
+			c.certManager.Unreachable.Get() != world.Working || c.certManager.Down.Get() != world.Working {
 			x.unknown[cert.Name] = time.Now()
 		}
 	}

@@ -46,7 +46,8 @@ func (e *Evidence) Report(state *document.DomainState, now time.Time) (out phase
 		if x.restart.rotation == r.ID && (len(o.asking) > 0 || o.size() == 0) {
 			behind++
 		}
-		out.Total += max(behind, collect.Count(o.asking, func(a *asking) bool { return a.roots || a.linkerd }))
+		missing := max(0, x.restart.size-o.size())
+		out.Total += max(behind, missing+collect.Count(o.asking, func(a *asking) bool { return a.roots || a.linkerd }))
 		if behind == 0 {
 			continue
 		}

@@ -36,8 +36,8 @@ func (e *Evidence) Problems() []health.Finding {
 			if other := x.heldBy(o, a, s.now); why == "" && other != nil {
 				why = "pod " + other.Name + " is not ready"
 			}
-			urgent := n == a.rotation && !x.restart.isRecent(s.now)
-			if why != "" && (a.obstacle != "" || urgent || s.now.Sub(x.waiting) > e.progress.timeout) {
+			lasting := (n == a.rotation || a.obstacle != "") && !x.restart.isRecent(s.now)
+			if why != "" && (lasting || s.now.Sub(x.waiting) > e.progress.timeout) {
 				blocked = append(blocked, "pod "+a.Key()+" "+n.why+"; "+why)
 				stolen = stolen || n == a.rotation
 			}

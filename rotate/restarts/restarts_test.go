@@ -221,6 +221,23 @@ func TestScalingDownIsNoFailure(t *testing.T) {
 	}
 }
 
+// While one of two pods is replaced, no replica takes the other for a sole one, and the gate still counts both.
+func TestARestartRaisesNoAlarm(t *testing.T) {
+	inBubble(t, &Config{}, func(t *testing.T, f *fixture) {
+		f.namespaces["a"] = reload.Restart
+		w := f.deploy("a/web", "", 2, fromVolume)
+		f.run(time.Minute)
+		f.rotate(document.ReasonRequested)
+		for range 90 {
+			f.run(time.Second)
+			if strings.Contains(f.waits(), "needs action") || f.findings() != "" || f.report().Total != 2 {
+				t.Fatalf("the gate has %+v, and the findings are %q", f.report(), f.findings())
+			}
+		}
+		f.expect("in the end", w, 2)
+	})
+}
+
 func TestRestartsAreBounded(t *testing.T) {
 	inBubble(t, &Config{MaxConcurrent: 4}, func(t *testing.T, f *fixture) {
 		for i := range 20 {

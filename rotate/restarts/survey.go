@@ -167,7 +167,7 @@ func ownersOf(s Snapshot) map[ownerKey]*owner {
 
 // judgeOwner lists the pods of an owner that ask for restarts.
 func (s *survey) judgeOwner(o *owner) {
-	size := o.size()
+	size := len(o.pods) // a pod that is being deleted usually has a replacement to come
 	for _, p := range o.pods {
 		if p.Deletion.IsZero() && asks(p, s.snapshot.Namespaces) {
 			o.asking = append(o.asking, &asking{p, s.needsOf(p), cmp.Or(s.refusal(p.Namespace), obstacleOf(p, size))})

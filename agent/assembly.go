@@ -82,6 +82,9 @@ func assemble(host Host, c Credentials) (_ *assembly, err error) {
 		return nil, err
 	}
 	a.programs = newPrograms(table, a.mode.workloads, a.extensions)
+	if m, ok := a.mode.(*machine); ok {
+		a.programs.need = m.needPath
+	}
 	a.components = []Component{
 		// What comes from a server: SVIDs, roots, CRLs and secure naming.
 		a.mode.run, naming.Run,

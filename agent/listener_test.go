@@ -13,6 +13,7 @@ import (
 	"net"
 	"net/netip"
 	"net/url"
+	"os"
 	"strings"
 	"sync"
 	"testing"
@@ -20,6 +21,8 @@ import (
 
 	"github.com/chancery-project/chancery/api/syncwire"
 	"github.com/chancery-project/chancery/rotate"
+	"github.com/chancery-project/chancery/sds/consumers"
+	"github.com/chancery-project/chancery/sds/socket"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/pki/pkitest"
 	"github.com/chancery-project/chancery/trust/tlsprobe"
@@ -398,5 +401,62 @@ func TestAgeKeepsFractionsOfASecond(t *testing.T) {
 	const want = 900 * time.Millisecond
 	if got := age(time.Now().Add(-want)).AsDuration(); got < want {
 		t.Errorf("got %v, so the failure seems to have begun later", got)
+	}
+}
+
+func TestADeadWriterIsReportedWhileItsListenerServesItsSVID(t *testing.T) {
+	p := newProbedProgram(t)
+	dead := consumers.DeadWriter{NotAfter: p.id.NotAfter()}
+	expect := func(when, failure string, wantRetired bool) {
+		t.Helper()
+		p.mu.Unlock()
+		p.l.probe(t.Context(), p.id)
+		p.mu.Lock()
+		x, retired := judgeDeadWriter(dead, p.id, []seen{p.l.result()})
+		if x.GetFailure() != failure || retired != wantRetired || x.GetStuck() || x.GetFailingFor() != nil {
+			t.Errorf("%s: got %v, retired: %t", when, x, retired)
+		}
+	}
+	expect("before the renewal", "", false)
+	p.serves = p.id.TLSCertificate()
+	p.successor = p.old
+	p.move()
+	expect("after the renewal", syncwire.FailedReload, false)
+
+	expired := pkitest.New(t, "leaf", p.issuer, func(s *pkitest.Spec) {
+		s.IsCA = false
+		s.KeyUsage = x509.KeyUsageDigitalSignature
+		s.URIs = p.id.Leaf().URIs
+		s.NotBefore = time.Now().Add(-2 * time.Hour)
+		s.NotAfter = time.Now().Add(-time.Hour)
+	})
+	p.serves = &tls.Certificate{Certificate: [][]byte{expired.Cert.Raw}, PrivateKey: expired.Key}
+	dead.NotAfter = expired.Cert.NotAfter
+	expect("after the expiry", syncwire.Expired, false)
+	p.down = true
+	expect("while the program may be restarting", "", false)
+	p.pass(restartTime)
+	expect("long after the program has stopped", "", true)
+
+	p = newProbedProgram(t)
+	expect("after something else has written the files", "", true)
+}
+
+func TestADeadWriterWithoutProbesIsReportedUntilItsProgramExits(t *testing.T) {
+	running := consumers.ProcessOf(socket.ProcessWith(int32(os.Getpid())))
+	exited := consumers.Process{PID: running.PID, Start: running.Start - 1}
+	for _, c := range []struct {
+		program consumers.Process
+		left    time.Duration
+		failure string
+	}{
+		{running, time.Hour, syncwire.FailedReload}, {running, -time.Hour, syncwire.Expired},
+		{consumers.Process{}, -time.Hour, syncwire.FailedReload},
+		{exited, -time.Hour, ""}, {consumers.ProcessOf(socket.ProcessWith(-1)), time.Hour, ""},
+	} {
+		x, retired := judgeDeadWriter(consumers.DeadWriter{Program: c.program, NotAfter: time.Now().Add(c.left)}, nil, nil)
+		if x.GetFailure() != c.failure || retired != (c.failure == "") || len(x.GetWhy()) > maxWhy {
+			t.Errorf("%+v: got %v, retired: %t", c, x, retired)
+		}
 	}
 }

@@ -54,8 +54,14 @@ func (n *node) setStalePods(ctx context.Context, list *chanceryv1.NodePods) {
 	n.listErr = fmt.Errorf("the server does not list the pods of this node: %.500s", list.GetError())
 	n.config.Logger.Warn("new pods get no identity", "reason", n.listErr.Error())
 	for _, m := range list.GetPods() {
-		if !n.pods.listed && n.pods.byUID[m.GetUid()] == nil {
+		switch p := n.pods.byUID[m.GetUid()]; {
+		case n.pods.listed:
+		case p == nil:
 			n.addPod(ctx, cacheEntry{Pod: specOf(m)})
+		default: // the cache has no signals, and renewals go on during the outage
+			spec := *p.spec.Load()
+			spec.signal = signalOf(m.GetSignal())
+			p.setSpec(&spec)
 		}
 	}
 	n.mu.Unlock()

@@ -26,9 +26,9 @@ import (
 )
 
 // This file reports the programs that fail to use their SVIDs or roots, or that a CA rotation must wait for. It has
-// four sources: probes of declared listeners, consumers that reject updates, refused renewals, and the agent's
-// extensions. In a ReportedProgram, Untested and Stuck make a rotation wait, and Failure names a fault. FailingFor is
-// set only if the program is known to have worked before.
+// these sources: probes of declared listeners, consumers that reject updates, dead writers, refused renewals, and the
+// agent's extensions. In a ReportedProgram, Untested and Stuck make a rotation wait, and Failure names a fault.
+// FailingFor is set only if the program is known to have worked before.
 
 // reloadGrace is how long a reload or an update may fail before that is reported. It is retried meanwhile.
 const reloadGrace = 5 * time.Second
@@ -48,6 +48,7 @@ type workload struct {
 type programs struct {
 	table      *consumers.Table
 	workloads  func() []workload
+	need       func(path string) // makes an identity one of the workloads; nil if all are
 	extensions extensionParts
 	started    time.Time
 	probing    sync.WaitGroup
@@ -105,13 +106,24 @@ func (p *programs) run(ctx context.Context) error {
 // report returns the programs that fail or that a rotation must wait for. It first starts the probes that are new, so
 // that no report claims a generation for a listener that is not tested.
 func (p *programs) report(generation uint64) []*chanceryv1.ReportedProgram {
+	dead := p.table.DeadWriters()
+	for i := 0; p.need != nil && i < len(dead); i++ {
+		p.need("/" + dead[i].Listeners().Path)
+	}
 	workloads := p.workloads()
 	declared, failing := p.table.Programs()
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	all, probed := p.ofListeners(workloads, declared, generation)
+	wanted := map[listenerKey]bool{}
+	all, probed := p.ofListeners(workloads, declared, generation, wanted)
 	all = slices.Concat(all, p.ofConsumers(failing), p.ofRenewals(workloads), p.ofExtensions(workloads),
-		p.ofCRLReaders(), p.ofSignals())
+		p.ofCRLReaders(), p.ofSignals(), p.ofDeadWriters(workloads, dead, wanted))
+	for key, l := range p.listeners {
+		if !wanted[key] {
+			l.stop()
+			delete(p.listeners, key)
+		}
+	}
 	for _, x := range p.delivery {
 		all = append(all, proto.CloneOf(x))
 	}
@@ -143,12 +155,11 @@ func (p *programs) report(generation uint64) []*chanceryv1.ReportedProgram {
 // maxWhy is the limit of ReportedProgram.why.
 const maxWhy = 300
 
-// ofListeners starts and stops the probes to match what is declared, and returns the listeners to report. probed has,
-// for each declaration, why it is not proven, or "". mu is held.
+// ofListeners starts the probes that are declared, adds them to wanted, and returns the listeners to report. probed
+// has, for each declaration, why it is not proven, or "". mu is held.
 func (p *programs) ofListeners(
-	workloads []workload, declared []consumers.Listeners, generation uint64,
+	workloads []workload, declared []consumers.Listeners, generation uint64, wanted map[listenerKey]bool,
 ) (all []*chanceryv1.ReportedProgram, probed map[consumers.Listeners]string) {
-	wanted := map[listenerKey]bool{}
 	inFiles := p.table.InFiles()
 	probed = map[consumers.Listeners]string{}
 	// follow keeps the listeners of one declaration running, and returns why they are not proven, or "". The reason
@@ -156,17 +167,13 @@ func (p *programs) ofListeners(
 	follow := func(w workload, id *trust.Identity, probes string) (unproven string) {
 		targets, err := tlsprobe.ParseAll(probes)
 		for _, t := range targets {
-			address, invalid := w.addressOf(t)
+			key, invalid := p.keyOf(w, t)
 			if err = cmp.Or(err, invalid); invalid != nil {
 				continue
 			}
-			key := listenerKey{
-				manager: w.IdentityManager, protocol: t.Protocol, address: address, otherPaths: w.otherPaths,
-				onHost: w.podUID == "", proxied: w.podSpec != nil && p.extensions.proxied(w.podSpec.info(), t.Port),
-			}
 			l := p.listenerFor(key, inFiles[w.listeners(id)])
 			if x := l.report(id, max(generation, id.Bundle.Generation())); x != nil && !wanted[key] {
-				x.Name = fmt.Sprintf("listener %s of %s", address, id.ID)
+				x.Name = fmt.Sprintf("listener %s of %s", key.address, id.ID)
 				x.Pod = w.pod
 				all = append(all, x)
 			}
@@ -201,13 +208,16 @@ func (p *programs) ofListeners(
 			}
 		}
 	}
-	for key, l := range p.listeners {
-		if !wanted[key] {
-			l.stop()
-			delete(p.listeners, key)
-		}
-	}
 	return all, probed
+}
+
+// keyOf returns the key of one of a workload's listeners.
+func (p *programs) keyOf(w workload, t tlsprobe.Target) (listenerKey, error) {
+	address, err := w.addressOf(t)
+	return listenerKey{
+		manager: w.IdentityManager, protocol: t.Protocol, address: address, otherPaths: w.otherPaths,
+		onHost: w.podUID == "", proxied: w.podSpec != nil && p.extensions.proxied(w.podSpec.info(), t.Port),
+	}, err
 }
 
 // listeners returns the workload's key in the consumer table, without probes.

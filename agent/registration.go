@@ -8,6 +8,7 @@ import (
 	"sync"
 
 	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/machine/selector"
 	"github.com/chancery-project/chancery/sds/socket"
 	"github.com/chancery-project/chancery/trust"
@@ -86,6 +87,13 @@ func (m *machine) need(r *registration) error {
 	}
 	m.changed.Notify()
 	return nil
+}
+
+// needPath is need for the first registration of an identity, if there is one.
+func (m *machine) needPath(path string) {
+	if r := collect.Find(m.current().all, func(r *registration) bool { return r.id.Path() == path }); r != nil {
+		_ = m.need(r) // the agent is stopping
+	}
 }
 
 // remove withdraws the identity, and reports whether it was in use. The machine's mu is held.

@@ -55,6 +55,9 @@ func acknowledges(ctx context.Context, sub *subscription) bool {
 // expectAcknowledgments returns the state of a stream whose client acknowledges responses.
 func expectAcknowledgments(ctx context.Context, sub *subscription, all *receipts) *acknowledgments {
 	recordDirectory(ctx, sub)
+	if sub.consumer != nil && slices.Contains(metadata.ValueFromIncomingContext(ctx, delivery.GoodbyeHeader), "true") {
+		sub.consumer.PromisesGoodbye()
+	}
 	return &acknowledgments{
 		sub: sub, receipts: all, inUse: consumers.Observed{Contexts: map[string]uint64{sub.api: 0}},
 		sharedCRLs: sub.peer.Volume && len(metadata.ValueFromIncomingContext(ctx, delivery.SharedCRLsHeader)) > 0,
@@ -143,6 +146,9 @@ func (a *acknowledgments) answer(ctx context.Context, r *delivery.AcknowledgeReq
 	recordDirectory(ctx, a.sub)
 	if a.sub.consumer != nil { // first, so that no report has the ACK without the probes
 		a.sub.consumer.Feeds(r)
+		if pid := r.GetProgramPid(); pid != 0 && a.sub.peer.SharesPIDNamespace() {
+			a.sub.consumer.Reloads(pid)
+		}
 		if r.GetDiscarded() {
 			a.sub.consumer.KeysInMemory()
 		}

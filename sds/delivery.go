@@ -58,3 +58,11 @@ func (s *deliveryService) Reloading(
 	}
 	return &delivery.ReloadingResponse{}, nil
 }
+
+// Goodbye records that the caller stops on purpose. Like Reloading, it affects only the caller.
+func (s *deliveryService) Goodbye(ctx context.Context, _ *delivery.GoodbyeRequest) (*delivery.GoodbyeResponse, error) {
+	if p, ok := socket.PeerOf(ctx); ok && s.consumers != nil {
+		s.consumers.Goodbye(consumers.ProcessOf(p))
+	}
+	return &delivery.GoodbyeResponse{}, nil
+}

@@ -8,11 +8,16 @@ import (
 	"time"
 
 	"google.golang.org/grpc/codes"
+	"google.golang.org/protobuf/proto"
+	corev1 "k8s.io/api/core/v1"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/csr/satoken/tokentest"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/kube/podwatch"
+	"github.com/chancery-project/chancery/kube/reload"
+	"github.com/chancery-project/chancery/kube/volumes"
 )
 
 func TestANodeAgentAsksOnlyForALivePodOfItsNode(t *testing.T) {
@@ -132,5 +137,48 @@ func TestANodeIsSignaledOnlyForAChange(t *testing.T) {
 			}
 			r.epoch.Add(1)
 		}
+	})
+}
+
+func TestOnlyAPodThatAsksForASignalHasItsStatusListed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newAPIServer(t)
+		own := podAs("ztunnel-1", agent().PodUID, "node-1", "ztunnel")
+		own.Namespace = "istio-system"
+		s.put(own)
+		c := newCluster(t, Config{Client: s.client(t), NodeAgents: []string{"istio-system/ztunnel"}})
+		run(t, c)
+		p := podAs("web", "web-uid", "node-1", "web")
+		p.Spec.Volumes = []corev1.Volume{{Name: "tls", VolumeSource: corev1.VolumeSource{CSI: &corev1.CSIVolumeSource{
+			Driver: volumes.Driver, VolumeAttributes: map[string]string{volumes.Files: volumes.PEM},
+		}}}}
+		p.Spec.Containers = []corev1.Container{{Name: "app", VolumeMounts: []corev1.VolumeMount{{Name: "tls"}}}}
+		s.put(p)
+		settle()
+		expect := func(when string, announced bool, want *chanceryv1.PodSignal) {
+			before, _ := c.NodePods(agent())
+			s.put(p.DeepCopy())
+			settle()
+			list, _ := c.NodePods(agent())
+			listed := collect.Find(list.GetPods(), func(x *chanceryv1.NodePod) bool { return x.Name == "web" })
+			if listed == nil || !proto.Equal(listed.Signal, want) || (list != before) != announced {
+				t.Errorf("%s: got %v; the list is new: %t", when, listed, list != before)
+			}
+		}
+		p = p.DeepCopy()
+		p.Status.ContainerStatuses = []corev1.ContainerStatus{{
+			Name: "app", ContainerID: "cri-o://1", State: corev1.ContainerState{Running: new(corev1.ContainerStateRunning)},
+		}}
+		expect("without the annotation", false, nil)
+		p.Annotations = map[string]string{reload.Annotation: "SIGHUP"}
+		want := &chanceryv1.PodSignal{Name: "HUP", Container: "app", ContainerId: "cri-o://1", Volumes: []string{"tls"}}
+		expect("with it", true, want)
+		p.Status.Conditions = []corev1.PodCondition{{Type: corev1.PodReady, Status: corev1.ConditionTrue}}
+		want.Ready = true
+		expect("once it is ready", true, want)
+		p.Status.Conditions[0].LastTransitionTime.Time = time.Now()
+		expect("after another change of its status", false, want)
+		p.Annotations[reload.Annotation] = reload.Restart
+		expect("with a restart instead", true, nil)
 	})
 }

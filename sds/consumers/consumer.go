@@ -22,6 +22,7 @@ type consumer struct {
 	replaced  time.Time // when another writer last wrote its directory; see Wrote
 	reloading time.Time // until when it may be reloading its program
 	crlGap    crlGap
+	farewell  farewell
 
 	// These are for a volume whose pod asks for a signal.
 	awaitsAck  bool // its writer has yet to say whether it signals the pod

@@ -51,7 +51,7 @@ func Open(c Config) (*Table, error) {
 		err = t.load(data)
 	}
 	if err == nil {
-		t.followers.byKey = t.writers.load(t.rows.withSVIDs())
+		t.followers.byKey, t.dead = t.writers.load(t.rows.withSVIDs())
 		t.prune(t.now())
 		return t, nil
 	}
@@ -145,7 +145,7 @@ func (t *Table) write() {
 		t.next = nil
 		data, err := t.encode()
 		entered := t.progress.entered
-		writers := encodeWriters(t.rows.withSVIDs(), t.followers.byKey)
+		writers := encodeWriters(t.rows.withSVIDs(), t.followers.byKey, t.dead)
 		t.dirty = false
 		t.followers.dirty = false
 		t.mu.Unlock()

@@ -182,4 +182,7 @@ func (s *Stream) Closed() {
 	if served && !c.dir.Volume && c.worstHolding() == nil {
 		s.table.followers.forget(c.followerKey())
 	}
+	if len(c.streams) == 1 {
+		s.table.noteDeath(c)
+	}
 }

@@ -37,9 +37,13 @@ func (s *Stream) Feeds(r *delivery.AcknowledgeRequest) {
 	}
 	probes, _ := tlsprobe.Canonical(r.GetProbes()...) // the writer has reported an invalid one
 	p.Probes = strings.Join(probes, ",")
+	started := c.dir.Identity == ""
 	if c.dir.program != p {
 		c.dir.program = p
 		t.modified()
+	}
+	if _, open := c.streams[s]; open {
+		t.succeed(c, started)
 	}
 }
 

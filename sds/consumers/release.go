@@ -55,7 +55,7 @@ func (t *Table) SetBundle(b *trust.Bundle, served *trust.Identity) {
 	}
 }
 
-// DisconnectedPods returns the UIDs of the pods that have a volume, or a consumer without a stream.
+// DisconnectedPods returns the UIDs of the pods that have a volume, a dead writer, or a consumer without a stream.
 func (t *Table) DisconnectedPods() []string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -63,6 +63,11 @@ func (t *Table) DisconnectedPods() []string {
 	for _, c := range t.rows.withSVIDs() {
 		if c.PodUID != "" && len(c.streams) == 0 {
 			uids = append(uids, c.PodUID)
+		}
+	}
+	for _, w := range t.dead {
+		if w.PodUID != "" {
+			uids = append(uids, w.PodUID)
 		}
 	}
 	uids = append(uids, t.followers.podsWithVolumes()...)
@@ -76,6 +81,7 @@ func (t *Table) ReleasePod(uid string) {
 	defer t.mu.Unlock()
 	t.rows.remove(func(c *consumer) bool { return c.PodUID == uid && len(c.streams) == 0 })
 	t.followers.forgetPod(uid)
+	t.forgetWriters(func(w DeadWriter) bool { return w.PodUID == uid })
 	t.modified()
 }
 

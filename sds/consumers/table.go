@@ -83,6 +83,7 @@ type Table struct {
 	roots     currentRoots
 	probes    probeResults
 	followers followerSet
+	dead      map[string]DeadWriter // by Key
 	progress  progress
 	changed   notify.Guarded // notified when the result of State changes
 

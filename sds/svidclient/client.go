@@ -39,6 +39,9 @@ func New(address string, options ...grpc.DialOption) (*Client, error) {
 	return &Client{conn}, nil
 }
 
+// Conn returns the connection, for calls to the agent's other services.
+func (c *Client) Conn() *grpc.ClientConn { return c.conn }
+
 // Close closes the connection.
 func (c *Client) Close() error { return c.conn.Close() }
 

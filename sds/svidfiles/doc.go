@@ -83,6 +83,9 @@
 // path, user, pod and identities, and neither uses -o pem. If the directory was created again in between, both must
 // also run in the same cgroup, such as one systemd unit.
 //
+// A watch says goodbye to the agent on SIGINT and SIGTERM. If it ends otherwise, the agent reports it as dead; see
+// consumers.DeadWriter.
+//
 // # Stale readers
 //
 // A writer that has a reload uses access times to see whether another process has read bundle.pem, truststore.p12 or

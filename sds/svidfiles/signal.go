@@ -15,6 +15,7 @@ import (
 
 	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/sys"
+	"github.com/chancery-project/chancery/sds/socket"
 )
 
 // clockSlack is how much later than its pid file a process may appear to have started, because of clock adjustments.
@@ -76,6 +77,14 @@ func (s Signal) Reload(ctx context.Context, written time.Time) error {
 	return nil
 }
 
+// PID returns the process in the pid file, or -1 if that names none.
+func (s Signal) PID() int32 {
+	if pid, _, err := readPID(s.PIDFile); err == nil {
+		return int32(pid)
+	}
+	return -1
+}
+
 // StartedAfter reports whether a process certainly started after the files were written.
 func StartedAfter(started, written time.Time) bool { return started.After(written.Add(startSlack)) }
 
@@ -123,8 +132,7 @@ func checkProcess(pid int, pidFile fs.FileInfo) (started time.Time, _ error) {
 	if pid == os.Getpid() {
 		return started, errors.New("it is this process, so the file is stale")
 	}
-	dir := "/proc/" + strconv.Itoa(pid)
-	info, err := os.Stat(dir)
+	info, err := os.Stat("/proc/" + strconv.Itoa(pid))
 	if err != nil {
 		return started, nil
 	}
@@ -133,24 +141,14 @@ func checkProcess(pid int, pidFile fs.FileInfo) (started time.Time, _ error) {
 	if owner.UID != 0 && owner.UID != process.UID && int(owner.UID) != os.Geteuid() {
 		return started, fmt.Errorf("it belongs to uid %d, but the file to uid %d", process.UID, owner.UID)
 	}
-	stat, _ := os.ReadFile(dir + "/stat")
-	uptime, _ := os.ReadFile("/proc/uptime")
-	// After the name in parentheses, proc_pid_stat(5) has the state first and the start time, in 1/100 s, 20th.
-	fields := strings.Fields(string(stat[strings.LastIndexByte(string(stat), ')')+1:]))
-	var ticks, seconds float64
-	if len(fields) < 20 {
-		return started, nil
-	}
-	if fields[0] == "Z" && fields[17] == "1" { // with more threads, only the main one has exited
+	p := socket.ProcessWith(int32(pid))
+	switch started = p.Started(); {
+	case started.IsZero():
+	case !p.Running():
 		return started, os.ErrProcessDone
-	}
-	if _, err := fmt.Sscan(fields[19]+" "+string(uptime), &ticks, &seconds); err != nil {
-		return started, nil
-	}
-	age := time.Duration((seconds - ticks/100) * float64(time.Second))
-	if time.Since(pidFile.ModTime()) > age+clockSlack {
+	case started.Sub(pidFile.ModTime()) > clockSlack:
 		return started, errors.New("it started after the file was written, so the file is stale; " +
 			"if it is the right process and the clock was changed, touch the file")
 	}
-	return time.Now().Add(-age), nil
+	return started, nil
 }

@@ -53,14 +53,3 @@ func (c *crlReaders) report(w *svidfiles.Writer) string {
 	c.reported = c.check(w)
 	return c.reported
 }
-
-// watchingCRLs returns the writer's config, extended so that the last job runs again when the agent must learn of a
-// change in the reads of crl.pem.
-func (s *sink) watchingCRLs() svidfiles.Config {
-	c := s.files
-	outdated := c.Outdated
-	c.Outdated = func() bool {
-		return (outdated != nil && outdated()) || s.crlReaders.check(s.writer) != s.crlReaders.reported
-	}
-	return c
-}

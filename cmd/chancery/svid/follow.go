@@ -132,7 +132,9 @@ func (f *flags) watch(ctx context.Context, out, stderr io.Writer) error {
 		}
 	}
 	received := false
-	err = client.Watch(ctx, watcher{
+	stream, end := f.untilGoodbye(ctx, client.Conn())
+	defer end()
+	err = client.Watch(stream, watcher{
 		update: func(c *workloadapi.X509Context) {
 			received = true
 			run(s.job(following, response{c, f.latest}))
@@ -170,6 +172,7 @@ type sink struct {
 	crlWarning    *time.Timer       // delays the warning about crlProblem
 	crlProblem    string            // the last result of checkCRLs, as text
 	crlReaders    crlReaders
+	reportedPID   int32 // the result of programPID in the last acknowledgment
 }
 
 func (s *sink) warn(err error) { warn(s.stderr, err) }
@@ -177,9 +180,21 @@ func (s *sink) warn(err error) { warn(s.stderr, err) }
 // open opens the directory of --write, unless there is none or it is open already.
 func (s *sink) open() (err error) {
 	if s.write != "" && s.writer == nil {
-		s.writer, err = svidfiles.Open(s.watchingCRLs())
+		s.writer, err = svidfiles.Open(s.writerConfig())
 	}
 	return err
+}
+
+// writerConfig returns the writer's config, extended so that the last job runs again when the agent must learn of a
+// change in the reads of crl.pem, or of the program's restart.
+func (s *sink) writerConfig() svidfiles.Config {
+	c := s.files
+	outdated := c.Outdated
+	c.Outdated = func() bool {
+		return (outdated != nil && outdated()) || s.crlReaders.check(s.writer) != s.crlReaders.reported ||
+			s.programPID() != s.reportedPID
+	}
+	return c
 }
 
 func (s *sink) close() {
@@ -303,6 +318,8 @@ func (s *sink) job(ctx context.Context, all response) func() error {
 		}
 		ack.Discarded = !s.watching && ack.SpiffeId == "" // it has chosen no identity
 		ack.CrlGap = s.crlReaders.report(s.writer)
+		s.reportedPID = s.programPID()
+		ack.ProgramPid = s.reportedPID
 		return cmp.Or(err, all.acknowledge(ctx, ack))
 	}
 }

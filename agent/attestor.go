@@ -175,7 +175,8 @@ func (a *Attestor) Container(cgroups string) (podUID, id string) {
 		if match == nil || (id != "" && (podUID != uid || id != match[1])) {
 			return "", ""
 		}
-		podUID, id = uid, match[1]
+		podUID = uid
+		id = match[1]
 	}
 	return podUID, id
 }

@@ -60,7 +60,8 @@ func judgeDeadWriter(
 		if served == nil {
 			return nil, retired
 		}
-		inUse, expiry = true, served.NotAfter
+		inUse = true
+		expiry = served.NotAfter
 	} else if d.Program.PID != 0 && !inUse {
 		return nil, true
 	}
@@ -72,7 +73,7 @@ func judgeDeadWriter(
 			x.Failure = syncwire.Expired
 		}
 	}
-	x.Why = "has had no writer since that died at " + text.Time(d.Died) + ", and the SVID " + expires + " at " +
+	x.Why = "has no writer: it died at " + text.Time(d.Died) + ", and the SVID " + expires + " at " +
 		text.Time(expiry) + "; start the writer again, or retire the files (docs/identities/files.md#a-dead-writer)"
 	return x, false
 }

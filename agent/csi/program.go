@@ -52,7 +52,8 @@ func (p *Program) Configure(w *svidfiles.Writer, s *delivery.Signal) {
 	if nameOf(s) != nameOf(p.request) {
 		p.deferred = nil
 	}
-	if p.request = s; s == nil {
+	p.request = s
+	if s == nil {
 		w.SetReloader(nil, "")
 		return
 	}
@@ -73,7 +74,8 @@ func (p *Program) Reload(ctx context.Context, written time.Time) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.written = written
-	if p.deferred = p.attempt(ctx, true); p.deferred != nil {
+	p.deferred = p.attempt(ctx, true)
+	if p.deferred != nil {
 		return p.deferred
 	}
 	return nil
@@ -147,7 +149,8 @@ func (p *Program) open() (_ *os.Process, err error) {
 	key := container{p.volume.PodUID, id}
 	if p.sought != p.request.GetContainerId() {
 		p.sought = ""
-		if p.process, err = p.volume.Containers.find(key); err != nil {
+		p.process, err = p.volume.Containers.find(key)
+		if err != nil {
 			return nil, err
 		}
 		p.sought = p.request.GetContainerId()

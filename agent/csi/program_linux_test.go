@@ -17,6 +17,8 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/chancery-project/chancery/agent"
 	"github.com/chancery-project/chancery/api/delivery"
 	"github.com/chancery-project/chancery/internal/testenv"
@@ -54,7 +56,7 @@ func newNode(t *testing.T) *node {
 			return n
 		}
 	}
-	testenv.Missing(t, "no cgroup hierarchy is writable")
+	t.Skip("needs a writable cgroup hierarchy")
 	return nil
 }
 
@@ -132,10 +134,24 @@ func (n *node) volume(pod int, container string) *volume {
 		Dir: n.TempDir() + "/tls/mount", PodUID: uidOf(pod), Containers: n.containers,
 		Logger: slog.New(slog.DiscardHandler),
 	})
+	v.patience = time.Hour
+	v.openWriter()
+	n.Cleanup(func() { v.writer.Close() })
+	return v
+}
+
+func (v *volume) openWriter() {
 	v.writer = pkitest.Must(svidfiles.Open(svidfiles.Config{
 		Dir: v.volume.Dir, Formats: []string{svidfiles.FormatPEM}, Access: svidfiles.VolumeAccess(0), Warn: func(error) {},
 	}))
-	n.Cleanup(v.writer.Close)
+}
+
+// backdate makes the files older than any process of the test.
+func (v *volume) backdate() *volume {
+	v.writer.Close()
+	past := unix.NsecToTimeval(time.Now().Add(-time.Hour).UnixNano())
+	pkitest.Must(0, unix.Lutimes(v.volume.Dir+"/..data", []unix.Timeval{past, past}))
+	v.openWriter()
 	return v
 }
 
@@ -231,8 +247,7 @@ func TestARestartedContainerHasReadTheFiles(t *testing.T) {
 	n := newNode(t)
 	v := n.volume(1, "app")
 	v.signal.ContainerId = ""
-	v.update().reload("stopped")
-	time.Sleep(50 * time.Millisecond) // start times are coarse
+	v.update().backdate().reload("stopped")
 	main := n.start(1, idOf("second"), catches)
 	v.signal.ContainerId = "containerd://" + idOf("second")
 	v.reload("")
@@ -289,8 +304,7 @@ func TestAProgramThatDoesNotHandleTheSignalGetsNone(t *testing.T) {
 	}
 
 	// The finding does not wait for the first update.
-	v := n.volume(2, "app").update()
-	time.Sleep(50 * time.Millisecond)
+	v := n.volume(2, "app").update().backdate()
 	n.start(2, idOf("app"), sleeps)
 	v.reload("stopped")
 	v.outwait()

@@ -26,6 +26,7 @@ type Deferred struct {
 	Fault bool   // somebody must correct that
 }
 
+// Error returns Why.
 func (d *Deferred) Error() string { return d.Why }
 
 // SetReloader replaces Config.Reloader. The files count as reloaded only if a Reloader of the same name has done that.

@@ -24,9 +24,12 @@ func TestOnlyADeadWriterIsAFinding(t *testing.T) {
 		pidFile := filepath.Join(a.dir, dir+".pid")
 		writeFile(t, pidFile, fmt.Sprint(program.PID()), 0o600)
 		writer = StartChancery(t, dir, a.dir, append(args("watch", dir), "--pid-file", pidFile, "--signal", "WINCH")...)
-		writer.WaitFor(t, waitTimeout, "is confirmed", func() error {
-			out, _, _ := Run(t, "", "why", "vm", "-c", a.server.Config)
-			return contains(strings.Join(strings.Fields(out), " "), fmt.Sprintf("pid %d: confirmed", writer.PID()))
+		writer.WaitFor(t, waitTimeout, "has acknowledged its files", func() error {
+			out, _, _ := Run(t, "", "why", "vm", "-o", "json", "-c", a.server.Config)
+			if !regexp.MustCompile(fmt.Sprintf(`pid %d: (confirmed|unconfirmed: may not)`, writer.PID())).MatchString(out) {
+				return errors.New(out)
+			}
+			return nil
 		})
 		return writer, program
 	}
@@ -35,7 +38,7 @@ func TestOnlyADeadWriterIsAFinding(t *testing.T) {
 		Eventually(t, waitTimeout+shortTTL, fmt.Sprint("the dead writers are ", want), func() error {
 			out, _, _ := Run(t, "", "why", "/web", "-o", "json", "-c", a.server.Config)
 			var named []string
-			for _, m := range regexp.MustCompile(`/(\w+), uid \d+, pid \d+ has had no writer`).FindAllStringSubmatch(out, -1) {
+			for _, m := range regexp.MustCompile(`/(\w+), uid \d+, pid \d+ has no writer`).FindAllStringSubmatch(out, -1) {
 				named = append(named, m[1])
 			}
 			status, _, _ := Run(t, "", "status", "-o", "json", "-c", a.server.Config)

@@ -278,6 +278,10 @@ func TestTheGuidesNginx(t *testing.T) {
 		p, call := s.guidesNginx()
 		counts := func(as string) {
 			Eventually(t, waitTimeout, "the volume counts as "+as, func() error {
+				plan := s.admin("rotate", "plan", "--root")
+				if strings.Contains(plan, "programs that read files") == (as == "confirmed") {
+					return errors.New(plan)
+				}
 				return contains(s.admin("why", "default/hello"), "volume tls: "+as)
 			})
 		}

@@ -37,7 +37,7 @@ func TestRealProxyIsRestarted(t *testing.T) {
 	m := newMesh(t, apiserver.Start(t, ""), bin, "linkerd", serverIP)
 	m.installCRDs()
 	m.addReplica("never", "publishing: {linkerd: true, kubeletSync: 1s, reread: 0s}\nrestarts: {}\n"+
-		"policy: {clusters: [{name: Kubernetes}]}")
+		"profile: {defaultTTL: 1m, maxTTL: 1m}\npolicy: {clusters: [{name: Kubernetes}]}")
 	m.proxyEnv = []string{"LINKERD2_PROXY_IDENTITY_MIN_REFRESH=1s", "LINKERD2_PROXY_IDENTITY_MAX_REFRESH=5s"}
 	m.apply(cartServers)
 	m.permit("web")

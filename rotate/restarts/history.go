@@ -67,16 +67,24 @@ func (h *secretHistory) current() version { return h.versions[len(h.versions)-1]
 // with returns the history after an observation of the Certificate. h is empty for the first one.
 func (h secretHistory) with(c *certmanager.Certificate, now time.Time) *secretHistory {
 	h.certificate = c
+	h.pending = clock.Earlier(h.pending, now)
 	if len(h.versions) == 0 {
 		h.versions = []version{{}}
 	}
 	last := h.current()
 	if s := c.Secret; s != nil && (last.secret == nil || last.secret.Serial.Cmp(s.Serial) != 0) {
-		h.versions = slices.Clip(h.versions)
-		if last.secret != nil && c.Revision != last.revision+1 {
-			h.versions = append(h.versions, version{signed: last.stored, stored: s.Signed}) // some were missed
+		stored := clock.Later(s.Signed, h.pending)
+		h.versions = slices.Clone(h.versions)
+		for i := range h.versions {
+			if v := &h.versions[i]; v.stored.After(stored) { // a wrong clock has dated it
+				v.signed = time.Time{}
+				v.stored = stored
+			}
 		}
-		h.versions = append(h.versions, version{s, c.Revision, s.Signed, clock.Later(s.Signed, h.pending)})
+		if last.secret != nil && c.Revision != last.revision+1 {
+			h.versions = append(h.versions, version{signed: h.current().signed, stored: stored}) // some were missed
+		}
+		h.versions = append(h.versions, version{s, c.Revision, s.Signed, stored})
 	}
 	if extra := len(h.versions) - maxVersions; extra > 0 {
 		h.versions = append([]version{{}}, h.versions[extra+1:]...)

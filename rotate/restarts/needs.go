@@ -33,8 +33,12 @@ func (n need) and(other need) need {
 	return n
 }
 
-func (n need) isDue(now time.Time) bool {
-	return n.why != "" && !n.from.IsZero() && !now.Before(n.from)
+// isFutile reports whether a pod was created so late that its replacement would get nothing else.
+func (n need) isFutile(p *Pod) bool { return !n.from.IsZero() && p.Created.After(n.from.Add(-clockSkew)) }
+
+// isDue reports whether a restart would help a pod now. So no wrong time can make its replacements restart without end.
+func (n need) isDue(p *Pod, now time.Time) bool {
+	return !n.from.IsZero() && !now.Before(n.from) && !n.isFutile(p)
 }
 
 // needs is what one pod's sources require.
@@ -105,7 +109,7 @@ func (j *judge) needsOf(p *Pod) (n needs) {
 	if problem != "" {
 		proxy := need{"has a Linkerd proxy that " + problem, j.linkerdFrom(p)}
 		n.rotation = n.rotation.and(proxy)
-		n.futile = !proxy.from.IsZero() && p.Created.After(proxy.from.Add(-clockSkew))
+		n.futile = proxy.isFutile(p)
 	}
 	return n
 }

@@ -99,9 +99,9 @@ func (s *survey) isTheft() bool {
 // the restarts of its rotation.
 func (s *survey) due(a *asking) need {
 	switch r := s.running(); {
-	case a.rotation.isDue(s.now) && (r == nil || r.Paused == nil):
+	case a.rotation.isDue(a.Pod, s.now) && (r == nil || r.Paused == nil):
 		return a.rotation
-	case a.upkeep.isDue(s.now):
+	case a.upkeep.isDue(a.Pod, s.now):
 		return a.upkeep
 	}
 	return need{}

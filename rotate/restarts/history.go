@@ -66,6 +66,7 @@ func (h *secretHistory) current() version { return h.versions[len(h.versions)-1]
 
 // with returns the history after an observation of the Certificate. h is empty for the first one.
 func (h secretHistory) with(c *certmanager.Certificate, now time.Time) *secretHistory {
+	now = now.Round(0) // it is compared with times of the API server, which have no monotonic reading
 	h.certificate = c
 	h.pending = clock.Earlier(h.pending, now)
 	if len(h.versions) == 0 {

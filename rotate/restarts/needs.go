@@ -38,7 +38,7 @@ func (n need) isFutile(p *Pod) bool { return !n.from.IsZero() && p.Created.After
 
 // isDue reports whether a restart would help a pod now. So no wrong time can make its replacements restart without end.
 func (n need) isDue(p *Pod, now time.Time) bool {
-	return !n.from.IsZero() && !now.Before(n.from) && !n.isFutile(p)
+	return !n.from.IsZero() && !now.Round(0).Before(n.from) && !n.isFutile(p)
 }
 
 // needs is what one pod's sources require.

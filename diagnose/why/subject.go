@@ -157,11 +157,11 @@ func (s *subjectCheck) checkPodIDs() {
 func (s *subjectCheck) checkVolumes() {
 	for _, mistake := range s.in.pod().GetVolumeMistakes() {
 		problem, fix, _ := strings.CutLast(mistake, "; ")
-		topic := "volume"
-		if strings.HasPrefix(problem, "annotation ") {
-			topic = "reload"
+		if strings.HasPrefix(problem, "annotation ") { // it costs no identity, so it must not pass for the cause
+			s.report.Add("reload", Note, fix, "%s", problem)
+		} else {
+			s.report.Add("volume", Problem, fix, "%s", problem)
 		}
-		s.report.Add(topic, Problem, fix, "%s", problem)
 	}
 }
 

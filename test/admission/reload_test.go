@@ -55,7 +55,7 @@ func checkReloadWarnings(t *testing.T, k installation.Cluster) {
 	says("kubectl", k.Create(t, objects), append(mistakes, "unlisted: "+subject, "refused: "+subject)...)
 	says("policy check", k.Command(t, "policy", "check", "--allow-empty", "-").WithInput(objects).Must(), mistakes...)
 	out, _ := k.Admin(t, "why", "default/bare").CombinedOutput() // it has no agent
-	says("why", out, "PROBLEM reload")
+	says("why", out, "note reload")
 
 	annotate := func(object, value string) string {
 		return k.Kubectl(t, "annotate", "--overwrite", object, "chancery.dev/reload="+value).Must()

@@ -82,8 +82,7 @@ var (
 
 	fipsOn, fipsOnly = []string{"GODEBUG=fips140=on"}, []string{"GODEBUG=fips140=only"}
 
-	quickKubelet   = []string{"KUBELET_SYNC=2s"}
-	restartMishaps = []string{"TestRestarts/failed_replacement|theft"}
+	quickKubelet = []string{"KUBELET_SYNC=2s"}
 
 	programTests = []string{"TestPrograms.*"}
 
@@ -137,7 +136,6 @@ var (
 	raceTools = with(apiServerTools, "postgresql", "pgbouncer")
 
 	lifecycleTools = []string{"host", "envoy", "java-spiffe", newestRelease}
-	restartTools   = with(nodeTools, "nginx", "jdk", "cert-manager", "cert-manager.yaml")
 )
 
 const (
@@ -407,13 +405,12 @@ var fullStages = []stage{{
 	covers: "the guide to Secrets on a real node, and its programs through rotations with shortened waits",
 	Steps:  []step{{Packages: cluster, Only: []string{"TestSecrets"}, Long: true, Env: quickKubelet}},
 }, {
-	Name: "restarts", Suite: "full", Root: true, Binary: true, Tools: restartTools,
-	covers: "nginx by signal, and Java and etcd by eviction, through a rotation and a rollback on a real node",
-	Steps:  []step{{Packages: cluster, Only: []string{"TestRestarts"}, Except: restartMishaps, Long: true, Env: quickKubelet}},
-}, {
-	Name: "restarts-mishaps", Suite: "full", Root: true, Binary: true, Tools: restartTools,
-	covers: "a replacement that never becomes ready, and a budget that forbids every eviction after a theft",
-	Steps:  []step{{Packages: cluster, Only: restartMishaps, Long: true, Env: quickKubelet}},
+	Name: "restarts", Suite: "full", Root: true, Binary: true,
+	Tools:  with(nodeTools, "nginx", "jdk", "cert-manager", "cert-manager.yaml"),
+	covers: "nginx by signal, and Java and etcd by eviction, through rotations, a rollback and a theft on a real node",
+	Steps: []step{{
+		Packages: cluster, Only: []string{"TestRestarts"}, Long: true, Env: quickKubelet, Overtime: 20 * time.Minute,
+	}},
 }, {
 	Name: "downstream", Suite: "full", Tools: commonTools, Binary: true,
 	covers: "a parent CA and two clusters through rotations, stolen keys, a revocation and a partition, under traffic",

@@ -267,7 +267,8 @@ func TestAChangeOfTheAnnotationTakesEffect(t *testing.T) {
 	main := n.start(1, idOf("app"), catches)
 	v := n.volume(1, "app").update()
 	asked := v.signal
-	for _, v.signal = range []*delivery.Signal{nil, {Name: "HUP", ContainerId: asked.ContainerId, Volumes: []string{"other"}}} {
+	ofAnotherVolume := &delivery.Signal{Name: "HUP", ContainerId: asked.ContainerId, Volumes: []string{"other"}}
+	for _, v.signal = range []*delivery.Signal{nil, ofAnotherVolume} {
 		if v.reload(""); v.writer.Reloads() {
 			t.Errorf("with %v, the volume counts as confirmed", v.signal)
 		}

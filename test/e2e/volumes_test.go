@@ -3,6 +3,7 @@ package e2e
 import (
 	"bytes"
 	"crypto/rand"
+	"crypto/sha256"
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/pem"
@@ -227,6 +228,19 @@ func (s *volumeSite) unpublish(p Pod) {
 	})
 }
 
+// startContainer runs a command as the ready container nginx of a pod. Only the node's driver and agent see its cgroup.
+func (s *volumeSite) startContainer(p Pod, command string) *Process {
+	id := fmt.Sprintf("%x", sha256.Sum256([]byte(command)))
+	writeFile(s.t, filepath.Join(s.dir, id), "0::/kubepods/pod"+p.UID+"/"+id+"\n", 0o600)
+	container := s.start("container", "mount --bind "+id+" /proc/$$/cgroup && echo entered && exec "+command)
+	container.WaitLog(s.t, waitTimeout, "entered")
+	status := `{"status": {"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}], "containerStatuses":
+		[{"name": "nginx", "containerID": "containerd://` + id + `", "state": {"running": {}}}]}}`
+	pkitest.Must(s.site.kube.Client.CoreV1().Pods(p.Namespace).Patch(s.t.Context(), p.Name, types.MergePatchType,
+		[]byte(status), metav1.PatchOptions{}, "status"))
+	return container
+}
+
 // guidesNginx runs the guide's pod, as a kubelet would. The CSI driver reloads its nginx. The result calls it.
 func (s *volumeSite) guidesNginx() (_ Pod, call func(client tls.Certificate) string) {
 	t := s.t
@@ -239,18 +253,14 @@ func (s *volumeSite) guidesNginx() (_ Pod, call func(client tls.Certificate) str
 	pod.Spec.NodeName = "n1"
 	pod.Spec.ServiceAccountName = pod.Name
 	s.site.kube.ServiceAccount(t, "default", pod.Name)
-	pods := s.site.kube.Client.CoreV1().Pods("default")
-	created := pkitest.Must(pods.Create(t.Context(), &pod, metav1.CreateOptions{}))
+	created := pkitest.Must(s.site.kube.Client.CoreV1().Pods("default").Create(t.Context(), &pod, metav1.CreateOptions{}))
 	p := Pod{Namespace: "default", Name: pod.Name, UID: string(created.UID)}
 	s.publish(p)
 
 	address := process.FreeAddr(t)
 	paths := strings.NewReplacer(" /tmp/", " "+s.dir+"/", " /tls/", " "+s.volume(p)+"/", "8443", address)
 	writeFile(t, filepath.Join(s.dir, "nginx.conf"), paths.Replace(config.Data["nginx.conf"]), 0o600)
-	id := strings.Repeat("ab", 32)
-	writeFile(t, filepath.Join(s.dir, "nginx.cgroup"), "0::/kubepods/pod"+p.UID+"/"+id+"\n", 0o600)
-	nginx := s.start("nginx", `mount --bind nginx.cgroup /proc/$$/cgroup && exec `+Tool(t, "nginx")+
-		` -p "$1" -e stderr -c "$1/nginx.conf"`)
+	nginx := s.startContainer(p, Tool(t, "nginx")+` -p "$1" -e stderr -c "$1/nginx.conf"`)
 	nginx.WaitFor(t, waitTimeout, "listens", func() error {
 		conn, err := net.Dial("tcp", address)
 		if err == nil {
@@ -258,9 +268,6 @@ func (s *volumeSite) guidesNginx() (_ Pod, call func(client tls.Certificate) str
 		}
 		return err
 	})
-	status := `{"status": {"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}], "containerStatuses":
-		[{"name": "nginx", "containerID": "containerd://` + id + `", "state": {"running": {}}}]}}`
-	pkitest.Must(pods.Patch(t.Context(), p.Name, types.MergePatchType, []byte(status), metav1.PatchOptions{}, "status"))
 	return p, func(client tls.Certificate) string { return nginxVerdict(address, client) }
 }
 
@@ -304,6 +311,22 @@ func TestTheGuidesNginx(t *testing.T) {
 			return nil
 		})
 		checksCRLs(s, call, s.mount("client"))
+	})
+	t.Run("replaced by a program that the signal would kill", func(t *testing.T) {
+		if !process.Full() {
+			t.Skip("runs only with CHANCERY_FULL=1")
+		}
+		s := startVolumeSite(t, nil)
+		p, _ := s.guidesNginx()
+		program := s.startContainer(p, "sleep infinity")
+		reported := func() error {
+			return contains(s.admin("status"), "volume tls is not reloaded: container nginx neither catches nor blocks")
+		}
+		Eventually(t, waitTimeout+time.Minute, "status has the finding", reported)
+		s.rotateRoot(p, reported)
+		if exited, err := program.Exited(); exited {
+			t.Errorf("the program has exited: %v", err)
+		}
 	})
 	t.Run("with an intermediate under an external root", func(t *testing.T) {
 		root := authority(t, "root", p256(t), nil)

@@ -175,8 +175,8 @@ func (j *judge) secretNeed(h *secretHistory, r reload.Read, l loading) need {
 	return need{}
 }
 
-// upkeepNeed returns the need of a container whose certificate is revoked or has a sixth of its lifetime left, once the
-// Secret has a better one.
+// upkeepNeed returns the need of a container whose certificate is revoked, is not valid yet or has a sixth of its
+// lifetime left, once the Secret has a better one.
 func (j *judge) upkeepNeed(h *secretHistory, r reload.Read, l loading) need {
 	current := h.current()
 	if current.secret == nil || j.target.IsRevoked(current.secret) {
@@ -198,6 +198,8 @@ func (j *judge) upkeepNeed(h *secretHistory, r reload.Read, l loading) need {
 			}
 		case j.target.IsRevoked(s):
 			return due("is revoked")
+		case s.NotBefore.After(j.now.Add(time.Minute)) && !current.secret.NotBefore.After(j.now): // after a wrong clock
+			return due("is not valid yet")
 		case current.secret.NotAfter.After(s.NotAfter) && s.NotAfter.Sub(j.now) < s.NotAfter.Sub(s.NotBefore)/6:
 			return due("is valid only until " + text.Time(s.NotAfter))
 		}

@@ -9,6 +9,7 @@ import (
 	"github.com/chancery-project/chancery/csr/clusters"
 	"github.com/chancery-project/chancery/health"
 	"github.com/chancery-project/chancery/internal/network"
+	"github.com/chancery-project/chancery/kube/eviction"
 	"github.com/chancery-project/chancery/kube/podwatch"
 	"github.com/chancery-project/chancery/rotate/planner"
 	"github.com/chancery-project/chancery/rotate/restarts"
@@ -76,7 +77,7 @@ func openRestarts(s *replicaState, in restartInputs) (r podRestarts, _ error) {
 		if k.Pods == nil {
 			continue
 		}
-		cluster := restarts.NewKubernetes(k.Pods)
+		cluster := eviction.New(k.Pods)
 		if k.Name != c.restarts.cluster {
 			r.checks = append(r.checks, func() []health.Finding { return restarts.ProblemsOfOther(k.Name, cluster) })
 			continue

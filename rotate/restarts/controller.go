@@ -25,6 +25,9 @@ const busyEvery, idleEvery = time.Second, 10 * time.Second
 // These bound the owners that one pass asks the API server about: those whose turn it is, and others.
 const maxAttempts, maxPreviews = 20, 2
 
+// maxAge ends a pass, so that a slow API server does not let it act on an old survey.
+const maxAge = 5 * time.Second
+
 // Options configures a Controller.
 type Options struct {
 	Settings    Settings
@@ -107,9 +110,10 @@ func (k *Controller) reconcile(ctx context.Context, now time.Time) (busy bool) {
 // work evicts as many pods of the queue as there are free places. It tries a few further ones as dry runs, so that the
 // gate can tell a blocked owner from one that waits for its turn.
 func (k *Controller) work(ctx context.Context, s *survey, queue []candidate, running map[string]int, free int) {
-	attempts, previews := maxAttempts, maxPreviews
+	attempts := maxAttempts
+	previews := maxPreviews
 	for _, c := range queue {
-		if attempts == 0 || time.Since(s.now) > maxLag { // a slow API server must not let the survey grow old
+		if attempts == 0 || time.Since(s.now) > maxAge {
 			return
 		}
 		// A pod that is created while Linkerd's injector restarts may get no proxy.

@@ -1,6 +1,6 @@
 //go:build !noclientset
 
-package restarts
+package eviction
 
 import (
 	"errors"
@@ -21,7 +21,7 @@ import (
 	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
-func TestKubernetesOnARealAPIServer(t *testing.T) {
+func TestEvictionsOnARealAPIServer(t *testing.T) {
 	api := apiserver.Start(t, "")
 	ctx := t.Context()
 	log := slog.New(slog.DiscardHandler)
@@ -50,14 +50,14 @@ func TestKubernetesOnARealAPIServer(t *testing.T) {
 
 	watch := pkitest.Must(podwatch.Shared(nil).Open("k", api.AdminKubeconfig, log))
 	watch.Need(podwatch.Needs{Restarts: true})
-	k := NewKubernetes(watch)
+	k := New(watch)
 	go watch.Run(ctx)
 	go k.WatchNamespaces(log).Run(ctx)
 	await := func(what string, done func(*Pod) bool) (p *Pod) {
 		t.Helper()
 		process.Eventually(t, process.Timeout, what, func() error {
 			s := k.Snapshot()
-			if s.Err != nil || len(s.Pods) != 1 || !asks(s.Pods[0], s.Namespaces) || !done(s.Pods[0]) {
+			if s.Err != nil || len(s.Pods) != 1 || s.Namespaces["default"] != reload.Restart || !done(s.Pods[0]) {
 				return fmt.Errorf("got %+v", s)
 			}
 			p = s.Pods[0]

@@ -126,7 +126,7 @@ func (s *sim) isWorse(c *site, loaded, source *world.Secret) bool {
 	}
 	leaf := loaded.Chain[0]
 	expires := time.Until(leaf.NotAfter) < leaf.NotAfter.Sub(leaf.NotBefore)/6+time.Second
-	return rootOf(loaded) != rootOf(source) || expires || s.mayBeRevoked(c, loaded.Chain)
+	return rootOf(loaded) != rootOf(source) || expires || !world.Valid(leaf) || s.mayBeRevoked(c, loaded.Chain)
 }
 
 // mayBeRevoked reports whether a revocation may select a certificate. The operator records only those in Secrets.

@@ -205,13 +205,15 @@ func (s *sim) evicted(c *site, args []string) bool {
 	return strconv.Itoa(n) == args[1]
 }
 
-// podsCurrent only looks: it reports whether each pod that asks serves, with exactly the site's roots.
+// podsCurrent only looks: it reports whether each pod that asks serves, with exactly the site's roots, and with no
+// certificate that is invalid.
 func (s *sim) podsCurrent(c *site, _ []string) bool {
 	roots, current := s.roots(c)
 	slices.Sort(roots.all)
 	c.pods.each(func(o *world.Owner, p *world.Pod) {
-		if c.pods.asks(o) && (!p.Serves() || !slices.Equal(rootsOf(p.Loaded), roots.all)) {
-			s.say("  pod %s is not ready, or does not have the roots %.6s", p.Name, roots.all)
+		valid := p.Serves() && (p.Loaded.Chain == nil || world.Valid(p.Loaded.Chain[0]))
+		if c.pods.asks(o) && (!valid || !slices.Equal(rootsOf(p.Loaded), roots.all)) {
+			s.say("  pod %s is not ready, has an invalid certificate, or lacks the roots %.6s", p.Name, roots.all)
 			current = false
 		}
 	})

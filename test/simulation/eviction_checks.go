@@ -103,6 +103,8 @@ func (s *sim) mayNeedRestart(c *site, e *world.Eviction) bool {
 		return true
 	case name == volume && len(since) > 0 && since[0].since.After(from): // the earlier roots are not recorded
 		return true
+	case name == volume && k.exempt[p] && len(since) > 1: // only its start is evidence, though it has missed a removal
+		return true
 	case name != volume && k.sources.unknown[name].After(from):
 		return true
 	case name != volume && len(since) > 1 && e.By.Since.After(since[1].since.Add(-sightLag)):

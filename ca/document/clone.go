@@ -14,7 +14,8 @@ func (d *Document) Clone() *Document {
 		n.Logs[i].DeclaredDead = clone(n.Logs[i].DeclaredDead)
 	}
 	n.Leader = clone(d.Leader)
-	if n.Imported = clone(d.Imported); n.Imported != nil {
+	n.Imported = clone(d.Imported)
+	if n.Imported != nil {
 		n.Imported.Dropped = slices.Clone(d.Imported.Dropped)
 	}
 	n.Federated = cloneMap(d.Federated, clone)

@@ -115,9 +115,9 @@ func Merge(
 		return nil, nil, err
 	}
 	for _, other := range others {
-		next.RecordDropped(other.Document)
+		next.RecordIssuers(other.Document)
 	}
-	next.RecordDropped(base)
+	next.RecordIssuers(base)
 	for name, state := range next.Domains {
 		had := revocationsByID(base.Domains[name])
 		for i := range state.Revocations {

@@ -16,7 +16,7 @@ func (d *Document) Clone() *Document {
 	n.Leader = clone(d.Leader)
 	n.Imported = clone(d.Imported)
 	if n.Imported != nil {
-		n.Imported.Dropped = slices.Clone(d.Imported.Dropped)
+		n.Imported.Issuers = slices.Clone(d.Imported.Issuers)
 	}
 	n.Federated = cloneMap(d.Federated, clone)
 	n.unshareEnrollment()

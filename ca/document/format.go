@@ -28,8 +28,8 @@ const FormatES384 = 15
 // FormatRestarts is the first format with Rotation.Delivered, without which the servers restart no pods.
 const FormatRestarts = 15
 
-// FormatDropped is the first format with Import.Dropped.
-const FormatDropped = 15
+// FormatImportedIssuers is the first format with Import.Issuers.
+const FormatImportedIssuers = 15
 
 // checkFormat returns an error if the document has something that its Format does not allow.
 func (d *Document) checkFormat() error {
@@ -41,8 +41,8 @@ func (d *Document) checkFormat() error {
 	if d.Format < FormatSecrets && slices.ContainsFunc(d.Logs, signedSecrets) {
 		return needs("a certificate in a Secret", FormatSecrets)
 	}
-	if d.Format < FormatDropped && d.Imported != nil && len(d.Imported.Dropped) > 0 {
-		return needs("a list of dropped issuers", FormatDropped)
+	if d.Format < FormatImportedIssuers && d.Imported != nil && len(d.Imported.Issuers) > 0 {
+		return needs("a restore's list of issuers", FormatImportedIssuers)
 	}
 	signsSecrets := func(a Authority) bool { return a.State == StateSecrets }
 	restartsPods := func(r PastRotation) bool { return !r.Delivered.IsZero() }

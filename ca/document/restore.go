@@ -13,45 +13,42 @@ type Import struct {
 	Actor    string    `json:"actor"`
 	Version  uint64    `json:"version"`  // that was restored
 	Exported time.Time `json:"exported"` // when it was exported
-	// Dropped has the issuers that this restore and earlier ones are known to have dropped. It needs FormatDropped.
-	Dropped []DroppedIssuer `json:"dropped,omitempty"`
+	// Issuers has those that this restore and earlier ones have kept or dropped. It needs FormatImportedIssuers.
+	Issuers []KnownIssuer `json:"issuers,omitempty"`
 }
 
-// DroppedIssuer tells under which root the certificates of a lost issuer are trusted. The issuance log does not.
-type DroppedIssuer struct {
+// KnownIssuer tells under which root an issuer's certificates are trusted, also after the state has lost the issuer.
+// The issuance log does not tell that.
+type KnownIssuer struct {
 	ID      string    `json:"id"`
 	Root    string    `json:"root"`
 	Expires time.Time `json:"expires"`
 }
 
-// maxDropped bounds Import.Dropped. An issuer that is not listed counts as trusted under any root.
-const maxDropped = 64
+// maxKnownIssuers bounds Import.Issuers. An issuer that is not listed may count as trusted under any root.
+const maxKnownIssuers = 64
 
-// RecordDropped adds the unexpired issuers that an earlier state has or has dropped, and that d lacks, to d.Imported.
-// It omits those that a cross-certificate may link to a second root.
-func (d *Document) RecordDropped(earlier *Document) {
-	var all []DroppedIssuer
+// RecordIssuers adds the unexpired issuers that an earlier state has, or has recorded, to d.Imported. It omits those
+// that a cross-certificate may link to a second root.
+func (d *Document) RecordIssuers(earlier *Document) {
+	var all []KnownIssuer
 	for _, s := range earlier.Domains {
 		for a := range s.Authorities.OfKind(KindIssuer) {
 			path, cross, err := a.split()
 			crossed := slices.ContainsFunc(s.CrossSigned, func(c CrossSigned) bool { return c.Root == a.RootID() })
 			if err == nil && len(cross) == 0 && !crossed && a.RootID() != "" {
-				all = append(all, DroppedIssuer{a.ID, a.RootID(), path[0].NotAfter})
+				all = append(all, KnownIssuer{a.ID, a.RootID(), path[0].NotAfter})
 			}
 		}
 	}
 	if earlier.Imported != nil {
-		all = append(all, earlier.Imported.Dropped...)
+		all = append(all, earlier.Imported.Issuers...)
 	}
 	by := d.Imported
 	for _, x := range all {
-		kept := slices.ContainsFunc(by.Dropped, func(y DroppedIssuer) bool { return x.ID == y.ID && x.Root == y.Root })
-		for _, s := range d.Domains {
-			a := s.Authorities.Get(KindIssuer, x.ID)
-			kept = kept || (a != nil && a.RootID() == x.Root)
-		}
-		if !kept && d.Format >= FormatDropped && x.Expires.After(by.Time) && len(by.Dropped) < maxDropped {
-			by.Dropped = append(by.Dropped, x)
+		listed := slices.ContainsFunc(by.Issuers, func(y KnownIssuer) bool { return x.ID == y.ID && x.Root == y.Root })
+		if !listed && d.Format >= FormatImportedIssuers && x.Expires.After(by.Time) && len(by.Issuers) < maxKnownIssuers {
+			by.Issuers = append(by.Issuers, x)
 		}
 	}
 }

@@ -20,8 +20,8 @@ type issuerSet struct {
 
 	restore    document.Import // the last one; zero if there was none
 	rootsSince time.Time       // see oldestRoot; set only with restore
-	// dropped tells, for each issuer that the restore lists, whether its root is one of the present ones.
-	dropped map[string]bool
+	// trusted tells, for each issuer that the restore lists, whether its root is one of the present ones.
+	trusted map[string]bool
 }
 
 // issuersOf returns the issuerSet of a state. restore is the document's last restore, or nil.
@@ -32,9 +32,9 @@ func issuersOf(state *document.DomainState, restore *document.Import) (s issuerS
 	if restore != nil {
 		s.restore = *restore
 		s.rootsSince = oldestRoot(state)
-		s.dropped = map[string]bool{}
-		for _, x := range restore.Dropped {
-			s.dropped[x.ID] = s.dropped[x.ID] || state.Authorities.Get(document.KindRoot, x.Root) != nil
+		s.trusted = map[string]bool{}
+		for _, x := range restore.Issuers {
+			s.trusted[x.ID] = s.trusted[x.ID] || state.Authorities.Get(document.KindRoot, x.Root) != nil
 		}
 	}
 	if r := state.Rotation; r != nil && r.Kind == document.KindRoot && r.Phase == document.PhaseRetire {
@@ -60,7 +60,7 @@ func issuersOf(state *document.DomainState, restore *document.Import) (s issuerS
 // equal reports whether both count the same issuers as removed.
 func (s *issuerSet) equal(o *issuerSet) bool {
 	return s.rotated.Equal(o.rotated) && slices.Equal(s.ids, o.ids) && s.restore.Time.Equal(o.restore.Time) &&
-		maps.Equal(s.dropped, o.dropped)
+		maps.Equal(s.trusted, o.trusted)
 }
 
 // removed reports whether the document lacks an issuer since a root rotation. Its certificates then need no room on the
@@ -93,7 +93,7 @@ func (s *issuerSet) underRemovedRoot(issuer string, issued time.Time) bool {
 // sign. For example, a CA that is restored to before the end of a rotation goes through it again, and ends under the
 // same root with another issuer. The times matter only if no restore has recorded the issuer's root.
 func (s *issuerSet) mayBeLost(issuer string, issued time.Time) bool {
-	if trusted, known := s.dropped[issuer]; known {
+	if trusted, known := s.trusted[issuer]; known {
 		return trusted
 	}
 	undone := !issued.Before(s.restore.Exported) && !issued.After(s.restore.Time)

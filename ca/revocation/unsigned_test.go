@@ -56,7 +56,7 @@ func TestCertificateOfALostIssuerIsOnNoCRL(t *testing.T) {
 	restore := document.Import{Exported: earlier, Time: later}
 	// The present root is external, and older than the certificate.
 	droppedUnder := func(root string, restore document.Import) issuerSet {
-		restore.Dropped = []document.DroppedIssuer{{ID: first, Root: root}}
+		restore.Issuers = []document.KnownIssuer{{ID: first, Root: root}}
 		s := issuersOf(&document.DomainState{
 			Authorities: document.Authorities{{ID: "present", Kind: document.KindRoot}},
 		}, &restore)

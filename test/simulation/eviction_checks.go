@@ -26,7 +26,8 @@ const (
 // restarting is an eviction whose owner is not whole again yet.
 type restarting struct {
 	*world.Eviction
-	judged bool // checkFailedRestarts has seen it exceed the timeout
+	since  time.Time // when the owner lost a ready pod; before the eviction if that has replaced a replacement
+	judged bool      // checkFailedRestarts has seen it exceed the timeout
 }
 
 // checkEvictions checks the evictions of the last second, before the model's next step. Caller is in Pods.Do.
@@ -55,8 +56,12 @@ func (s *sim) checkEvictions(c *site) {
 		case !s.mayNeedRestart(c, e):
 			fail("needless", "whose replacement gets nothing that it lacked")
 		}
-		k.open = slices.DeleteFunc(k.open, func(r *restarting) bool { return r.Owner == o })
-		k.open = append(k.open, &restarting{Eviction: e})
+		next := &restarting{Eviction: e, since: e.Time}
+		if i := slices.IndexFunc(k.open, func(r *restarting) bool { return r.Owner == o }); i >= 0 {
+			next.since = k.open[i].since
+			k.open = slices.Delete(k.open, i, i+1)
+		}
+		k.open = append(k.open, next)
 		k.checked++
 	}
 }
@@ -78,7 +83,7 @@ func (s *sim) restartsBeside(c *site, e *world.Eviction) (n int) {
 	for _, r := range c.pods.open {
 		known := r.By == e.By || (e.Time.Sub(r.Time) > sightLag && r.Time.Sub(c.pods.blind) > sightLag)
 		changed := c.pods.touched[r.Owner].After(r.Time.Add(-sightLag))
-		if r.Owner != e.Owner && known && !changed && e.Time.Sub(r.Time) < patience-time.Second && !s.mistimedCA(c) {
+		if r.Owner != e.Owner && known && !changed && e.Time.Sub(r.since) < patience-time.Second && !s.mistimedCA(c) {
 			n++
 		}
 	}

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-func TestARestoreRecordsTheRootsOfDroppedIssuers(t *testing.T) {
+func TestARestoreRecordsTheRootsOfItsIssuers(t *testing.T) {
 	stored, _ := migrating(t, PhaseIssue)
 	r := stored.State(td).Rotation
 	restore := func(format int, at time.Time, over *Document) *Document {
@@ -15,25 +15,28 @@ func TestARestoreRecordsTheRootsOfDroppedIssuers(t *testing.T) {
 		d.Imported = &Import{Time: at}
 		s := d.State(td)
 		s.Authorities = slices.DeleteFunc(s.Authorities, func(a Authority) bool { return a.RootID() == r.ToRoot })
-		d.RecordDropped(over)
-		d.RecordDropped(over)
+		d.RecordIssuers(over)
+		d.RecordIssuers(over)
 		return d
 	}
 	now := time.Now()
 	once := restore(NewestFormat, now, stored)
 	for _, d := range []*Document{once, restore(NewestFormat, now, once)} {
-		if got := d.Imported.Dropped; len(got) != 1 || got[0].ID != r.ToIssuer || got[0].Root != r.ToRoot {
-			t.Fatalf("the restore records %v; want issuer %s under %s", got, r.ToIssuer, r.ToRoot)
+		got := d.Imported.Issuers
+		for id, root := range map[string]string{r.FromIssuer: r.FromRoot, r.ToIssuer: r.ToRoot} {
+			if len(got) != 2 || !slices.ContainsFunc(got, func(x KnownIssuer) bool { return x.ID == id && x.Root == root }) {
+				t.Fatalf("the restore records %v; want two issuers, with %s under %s", got, id, root)
+			}
 		}
 	}
 	crossed := stored.Clone()
 	crossed.State(td).CrossSigned = []CrossSigned{{Signer: r.FromRoot, Root: r.ToRoot}}
 	for name, d := range map[string]*Document{
-		"in an earlier format":     restore(FormatDropped-1, now, stored),
-		"after the expiry":         restore(NewestFormat, once.Imported.Dropped[0].Expires, once),
+		"in an earlier format":     restore(FormatImportedIssuers-1, now, stored),
+		"after the expiry":         restore(NewestFormat, once.Imported.Issuers[0].Expires.Add(time.Hour), once),
 		"with a cross-certificate": restore(NewestFormat, now, crossed),
 	} {
-		if got := d.Imported.Dropped; len(got) > 0 {
+		if got := d.Imported.Issuers; slices.ContainsFunc(got, func(x KnownIssuer) bool { return x.ID == r.ToIssuer }) {
 			t.Errorf("%s, the restore records %v", name, got)
 		}
 	}

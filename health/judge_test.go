@@ -315,7 +315,7 @@ func TestCatalogue(t *testing.T) {
 		"../bundle/distribute", "../bundle/federation", "../bundle/jwtkeys",
 		"../sync/hub", "../server/adminapi", "../fleet", "../mesh/policyserver",
 		"../rotate/bundlekey", "../server/sources", "../mesh/control", "../mesh/meshserver",
-		"../cmd/chancery/status", "../server/adminapi/secrethealth")
+		"../cmd/chancery/status", "../server/adminapi/secrethealth", "../rotate/restarts")
 	seen := map[string]bool{}
 	for _, e := range Catalogue {
 		for s := range made[e.ID] {

@@ -122,6 +122,7 @@ func (s *sim) local(r *world.Replica, args ...string) reply {
 func (s *sim) query(c *site, into any, args ...string) bool {
 	h, args := s.addressed(c, append(slices.Clip(args), "-o", "json"))
 	r := s.exec(h, args...)
+	s.outdated = strings.Contains(r.err, "may be outdated")
 	return r.code != exitFailed && r.decode(into)
 }
 
@@ -167,6 +168,7 @@ var admitsChange = regexp.MustCompile(`is stored|may have been|outcome is unknow
 // fails, it has not, or it says so.
 func (s *sim) change(c *site, done effect, args ...string) reply {
 	before, knownBefore := done()
+	knownBefore = knownBefore && !s.outdated // that answer may lack an earlier change
 	r := s.run(c, args...)
 	s.sleep(time.Millisecond) // so that other replicas read the store
 	after, known := done()

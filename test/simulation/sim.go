@@ -85,6 +85,7 @@ type sim struct {
 	blockedSecrets bool      // the identity of a Secret has been revoked
 	revokedBroadly time.Time // by when the last revocation was stored that may select a Secret's earlier certificates
 	imported       time.Time // when a backup was last restored
+	outdated       bool      // the answer to the last query said that it may be
 	overlaps       overlaps
 	turn           int // selects the replica that commands try first
 	names          int // of generated names

@@ -162,7 +162,8 @@ func play(t *testing.T, main Main, job Job, save func(Result)) {
 		if job.Operations > 0 {
 			takeAll(revocations.first(s))
 		}
-		for s.result.Operations < job.Operations && !s.failed() {
+		// Without a server, nearly every step is skipped. The run must still end, so that settle reports that.
+		for s.result.Operations < job.Operations && s.result.Skipped < 3*job.Operations && !s.failed() {
 			for _, next := range append(streams, revocations.next, secrets.next, pods.next) {
 				takeAll(next(s))
 			}

@@ -9,6 +9,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/util/validation"
 
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/text"
 )
 
@@ -22,7 +23,7 @@ const (
 )
 
 // maxValue is longer than any valid value.
-const maxValue = 80
+const maxValue = 100
 
 // Signals are the signals that a pod can ask for, by their names without SIG.
 var Signals = []string{"HUP", "INT", "QUIT", "TERM", "USR1", "USR2", "WINCH"}
@@ -39,7 +40,8 @@ type Request struct {
 	Container string // that gets the signal; optional
 }
 
-// Parse parses a pod's value: restart, none, SIGNAL or SIGNAL:CONTAINER.
+// Parse parses a pod's value: restart, none, SIGNAL or SIGNAL:CONTAINER. A signal may be combined with restart, as in
+// HUP,restart, for a program that reloads only its certificate on the signal.
 func Parse(value string) (Request, error) {
 	switch strings.ToLower(value) {
 	case "", None:
@@ -47,11 +49,13 @@ func Parse(value string) (Request, error) {
 	case Restart:
 		return Request{Restart: true}, nil
 	}
-	signal, container, named := strings.Cut(value, ":")
-	r := Request{Signal: strings.TrimPrefix(strings.ToUpper(signal), "SIG"), Container: strings.TrimSpace(container)}
+	parts := collect.Map(strings.Split(value, ","), strings.TrimSpace)
+	others := slices.DeleteFunc(slices.Clone(parts), func(part string) bool { return strings.EqualFold(part, Restart) })
+	signal, container, named := strings.Cut(strings.Join(others, ","), ":")
+	r := Request{len(others) < len(parts), strings.TrimPrefix(strings.ToUpper(signal), "SIG"), strings.TrimSpace(container)}
 	if !slices.Contains(Signals, r.Signal) || (named && len(validation.IsDNS1123Label(r.Container)) > 0) {
-		return Request{}, errors.New("use restart, none, or a signal with an optional container, such as HUP or " +
-			"USR2:haproxy; the signals are " + strings.Join(Signals, ", "))
+		return Request{}, errors.New("use restart, none, or a signal with an optional container, such as HUP, " +
+			"USR2:haproxy or HUP,restart; the signals are " + strings.Join(Signals, ", "))
 	}
 	return r, nil
 }

@@ -17,7 +17,7 @@ type Profile struct {
 	Value string // of the pod's own annotation
 	// Mistake says why that annotation cannot take effect, whatever the servers' settings are, or is "".
 	Mistake string
-	Target  Target // set if it asks for a signal, and has no Mistake
+	Target  Target // set if it asks for a signal, and a container can get that
 
 	Owner Owner
 	// Finishes marks a pod that runs to completion, as that of a Job does.

@@ -14,12 +14,13 @@ func TestParse(t *testing.T) {
 	for value, want := range map[string]Request{
 		"": {}, "none": {}, "Restart": {Restart: true}, "sighup": {Signal: "HUP"},
 		"USR2: haproxy": {Signal: "USR2", Container: "haproxy"},
+		"HUP,restart":   {Restart: true, Signal: "HUP"}, "restart, HUP:web": {true, "HUP", "web"},
 	} {
 		if got, err := Parse(value); got != want || err != nil {
 			t.Errorf("%q: got %+v, %v", value, got, err)
 		}
 	}
-	for _, value := range []string{"KILL", "STOP", "1", "true", "HUP:", "HUP:a/b", "restart:web"} {
+	for _, value := range []string{"KILL", "STOP", "1", "true", "HUP:", "HUP:a/b", "restart:web", "HUP,USR1", "none,restart", "restart,"} {
 		if got, err := Parse(value); got != (Request{}) || err == nil {
 			t.Errorf("%q: got %+v", value, got)
 		}

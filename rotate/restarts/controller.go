@@ -262,7 +262,11 @@ func refusalOf(err error) string {
 	case err == nil:
 		return ""
 	case apierrors.IsTooManyRequests(err):
-		return "its disruption budget allows no eviction now"
+		why := "its disruption budget allows no eviction now"
+		if cause, named := apierrors.StatusCause(err, "DisruptionBudget"); named {
+			why += " (" + text.Shorten(cause.Message, 200) + ")"
+		}
+		return why
 	case apierrors.IsForbidden(err):
 		return "the servers need the permission to create pods/eviction: " + text.Shorten(err.Error(), 300)
 	}

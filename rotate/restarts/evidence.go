@@ -95,8 +95,11 @@ func describe(s *survey, o *owner, lagging []*asking, x ownerProgress) (_ wait.W
 	if r := x.restart; r.hasFailed(s.now) {
 		return stuck(o, "its restart has failed: "+r.String(), "find the cause with `kubectl describe pod -n "+o.namespace+"`"), false
 	} else if !r.began.IsZero() {
-		w := waitFor(o, fmt.Sprintf("replacing pod %s (%s); then %s", r.pod, r.lacks, toGo), "let it restart")
-		return w, !s.isTheft() || r.isRecent(s.now)
+		why := fmt.Sprintf("replacing pod %s (%s)", r.pod, r.lacks)
+		if len(lagging) > 0 {
+			why += "; then " + toGo
+		}
+		return waitFor(o, why, "let the restarts finish"), !s.isTheft() || r.isRecent(s.now)
 	}
 	a := cmp.Or(collect.Find(lagging, func(a *asking) bool { return a.obstacle == "" }), lagging[0])
 	why := fmt.Sprintf("%s; pod %s %s", toGo, a.Name, a.rotation.why)
@@ -108,12 +111,12 @@ func describe(s *survey, o *owner, lagging []*asking, x ownerProgress) (_ wait.W
 		return stuck(o, why+"; "+a.obstacle, "correct that, or restart it yourself"), false
 	case other != nil:
 		return waitFor(o, why+", but pod "+other.Name+" is not ready", "let that pod become ready, or correct it"), false
-	case x.refusal != "" && s.now.Sub(x.refused) < stallTime:
-		return waitFor(o, why+"; "+x.refusal, "let that change"), false
+	case x.refusal != x.lastingRefusal(s.now):
+		return waitFor(o, why+"; "+x.refusal, "if that lasts, correct it, or restart the pods yourself"), false
 	case x.refusal != "":
 		return stuck(o, why+"; "+x.refusal, "correct that, or restart it yourself"), false
 	}
-	return waitFor(o, why, "let Chancery restart it"), a.obstacle == ""
+	return waitFor(o, why, "let the restarts finish"), a.obstacle == ""
 }
 
 // stuck returns the wait for an owner that needs action.

@@ -1,6 +1,7 @@
 package restarts
 
 import (
+	"cmp"
 	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
@@ -56,14 +57,14 @@ func (e *Evidence) Foresee(state *document.DomainState, linkerd bool, now time.T
 	var roots, leaves estimate
 	for _, o := range s.sorted() {
 		var evicted []*asking
-		var blocked *asking
+		var blocked string
 		delay := evictAfter
 		for _, a := range o.asking {
 			f.Covered[a.Key()] = true
 			switch hasProxy := a.linkerd && linkerd; {
 			case a.Finishes || (!a.roots && !hasProxy):
 			case a.obstacle != "":
-				blocked = a
+				blocked = a.obstacle
 			default:
 				evicted = append(evicted, a)
 				if hasProxy && a.Namespace != s.linkerd.Namespace {
@@ -73,9 +74,9 @@ func (e *Evidence) Foresee(state *document.DomainState, linkerd bool, now time.T
 		}
 		roots.add(o, len(evicted), delay)
 		leaves.add(o, collect.Count(evicted, func(a *asking) bool { return a.leaf }), evictAfter)
-		if blocked != nil && len(f.Obstacles) < maxObstacles {
-			f.Obstacles = append(f.Obstacles,
-				stuck(o, "pod "+blocked.Name+" will have to restart; "+blocked.obstacle, "correct that, or restart it yourself"))
+		x := e.progress.of(o.ownerKey)
+		if why := cmp.Or(blocked, x.lastingRefusal(now)); why != "" && len(f.Obstacles) < maxObstacles {
+			f.Obstacles = append(f.Obstacles, stuck(o, "a pod will have to restart; "+why, "correct that, or restart it yourself"))
 		}
 	}
 	f.ForRoots = phases.RestartRound{Pods: roots.pods, Lasts: roots.length(s.config.Settings)}

@@ -34,7 +34,9 @@ func (n need) and(other need) need {
 }
 
 // isFutile reports whether a pod was created so late that its replacement would get nothing else.
-func (n need) isFutile(p *Pod) bool { return !n.from.IsZero() && p.Created.After(n.from.Add(-clockSkew)) }
+func (n need) isFutile(p *Pod) bool {
+	return !n.from.IsZero() && p.Created.After(n.from.Add(-clockSkew))
+}
 
 // isDue reports whether a restart would help a pod now. So no wrong time can make its replacements restart without end.
 func (n need) isDue(p *Pod, now time.Time) bool {

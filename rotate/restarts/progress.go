@@ -63,6 +63,14 @@ func (x *ownerProgress) heldBy(o *owner, a *asking, now time.Time) *Pod {
 	return o.unready(a.Pod, 0, now)
 }
 
+// lastingRefusal returns why the attempts have failed for at least stallTime, or "".
+func (x *ownerProgress) lastingRefusal(now time.Time) string {
+	if now.Sub(x.refused) < stallTime {
+		return ""
+	}
+	return x.refusal
+}
+
 // backOff schedules the next request about the owner.
 func (x *ownerProgress) backOff(now time.Time) {
 	x.retry = now.Add(retries.Delay(x.tries))

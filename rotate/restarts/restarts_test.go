@@ -27,7 +27,7 @@ func TestEachPhaseRestartsWhatItNeeds(t *testing.T) {
 	inBubble(t, &Config{}, func(t *testing.T, f *fixture) {
 		f.renew(0, f.roots[0])
 		secret := f.deploy("a/secret", reload.Restart, 3, fromSecret, fromVolume)
-		volume := f.deploy("a/volume", reload.Restart, 3, fromVolume)
+		volume := f.deploy("a/volume", "HUP,restart", 3, fromVolume)
 		trusts := f.deploy("a/trusts", reload.Restart, 2, reload.Read{Source: reload.Secret, Name: "tls", OnlyRoots: true})
 		f.run(time.Minute)
 		forecast := f.evidence().Foresee(f.state(), false, time.Now())
@@ -284,6 +284,7 @@ func TestATheftLeavesBlockedOwnersBehind(t *testing.T) {
 		contains(t, f.findings(), "restart.blocked critical", "pod a/budget-")
 		f.run(15 * time.Minute)
 		contains(t, f.findings(), "restart.blocked critical", "pod a/budget-", "pod b/broken-")
+		contains(t, fmt.Sprint(f.evidence().Foresee(f.state(), false, time.Now()).Obstacles), "disruption budget")
 		budget.budget, broken.broken = false, false
 		f.run(5 * time.Minute)
 		f.expect("afterwards", budget, 2)

@@ -62,9 +62,9 @@ func checkState(ctx context.Context, s *Settings, c *config.Check, running *runn
 	}
 	issuer, err := k.doc.Active(s.Storage.domain, document.KindIssuer)
 	switch {
-	case err != nil && s.Sources.parent == nil:
+	case err != nil && s.Sources.parent == nil && k.doc.Rotating(s.Storage.domain) == nil:
 		c.Refuse(fmt.Errorf("parent is not set: %w: %w", err, authority.ErrOffline))
-	case err != nil: // the parent signs the first one
+	case err != nil: // the parent signs the first one, or the rotation brings one
 	case issuer.HasKey():
 		c.Host("keys", func() error { return k.checkKey(ctx, issuer) })
 	default:

@@ -106,7 +106,7 @@ func (a *Manager) openActive(ctx context.Context, rejected error) error {
 	external := rootIsExternal(doc, c.Domain)
 	issuer, err := doc.Active(c.Domain, document.KindIssuer)
 	switch {
-	case err != nil && external && c.Parented:
+	case err != nil && external && (c.Parented || doc.Rotating(c.Domain) != nil):
 		return nil
 	case err != nil && external:
 		return fmt.Errorf("%w: %w", err, ErrOffline)

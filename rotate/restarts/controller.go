@@ -97,7 +97,7 @@ func (k *Controller) reconcile(ctx context.Context, now time.Time) (busy bool) {
 			continue
 		}
 		busy = true
-		if !s.isTheft() || r.isRecent(now) {
+		if !r.hasStalled(now) {
 			running[key.namespace]++
 			free--
 		}

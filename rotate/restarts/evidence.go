@@ -36,7 +36,7 @@ func (e *Evidence) Report(state *document.DomainState, now time.Time) (out phase
 	var left estimate
 	for _, key := range slices.Compact(keys) {
 		o := s.owner(key)
-		x := all[key]
+		x := e.progress.follow(all[key], o, now) // a pod may have left since the last pass
 		for _, p := range o.pods {
 			out.Covered[p.Key()] = asks(p, s.snapshot.Namespaces)
 		}
@@ -93,13 +93,14 @@ func latestFrom(all []*asking) (last time.Time) {
 func describe(s *survey, o *owner, lagging []*asking, x ownerProgress) (_ wait.Wait, progresses bool) {
 	toGo := text.Count(len(lagging), "pod") + " to restart"
 	if r := x.restart; r.hasFailed(s.now) {
-		return stuck(o, "its restart has failed: "+r.String(), "find the cause with `kubectl describe pod -n "+o.namespace+"`"), false
+		remedy := "find the cause with `kubectl describe pod -n " + o.namespace + "`"
+		return stuck(o, "its restart has failed: "+r.String(), remedy), false
 	} else if !r.began.IsZero() {
 		why := fmt.Sprintf("replacing pod %s (%s)", r.pod, r.lacks)
 		if len(lagging) > 0 {
 			why += "; then " + toGo
 		}
-		return waitFor(o, why, "let the restarts finish"), !s.isTheft() || r.isRecent(s.now)
+		return waitFor(o, why, "let the restarts finish"), !r.hasStalled(s.now)
 	}
 	a := cmp.Or(collect.Find(lagging, func(a *asking) bool { return a.obstacle == "" }), lagging[0])
 	why := fmt.Sprintf("%s; pod %s %s", toGo, a.Name, a.rotation.why)

@@ -22,6 +22,7 @@ var retries = backoff.Backoff{Initial: 2 * time.Second, Max: 30 * time.Second}
 type restart struct {
 	pod, uid string
 	wasReady bool
+	theft    bool      // it removes a stolen root
 	rotation string    // the ID of the one that needs it, or ""
 	began    time.Time // zero if there is no restart
 	since    time.Time // from when the owner has not been whole; earlier than began if a replacement is replaced
@@ -36,8 +37,10 @@ func (r restart) String() string {
 	return "it began with pod " + r.pod + " at " + text.Time(r.began) + ", and " + r.lacks
 }
 
-// isRecent reports whether the restart has yet to count as stalled after a theft.
 func (r restart) isRecent(now time.Time) bool { return now.Sub(r.since) < stallTime }
+
+// hasStalled reports whether a restart after a theft has taken so long that nothing else waits for it.
+func (r restart) hasStalled(now time.Time) bool { return r.theft && !r.isRecent(now) }
 
 func (r restart) hasFailed(now time.Time) bool { return !r.began.IsZero() && now.After(r.deadline) }
 
@@ -109,6 +112,7 @@ func (p *progress) update(key ownerKey, change func(*ownerProgress)) {
 // restartOf returns the restart that would replace a pod, before it has begun.
 func restartOf(s *survey, o *owner, a *asking) restart {
 	r := restart{pod: a.Name, uid: a.UID, size: o.size(), wasReady: !a.ReadySince.IsZero()}
+	r.theft = s.isTheft() && a.rotation.why != ""
 	if s.running() != nil && a.rotation.why != "" {
 		r.rotation = s.rotation.ID
 	}
@@ -142,6 +146,7 @@ func (p *progress) observe(s *survey) {
 	for key, x := range p.owners {
 		o := s.owner(key)
 		x = p.follow(x, o, s.now)
+		x.restart.theft = x.restart.theft || (s.isTheft() && s.running() != nil) // also if it began earlier
 		x.leaving = nil
 		due := false
 		for _, a := range o.asking {
@@ -178,7 +183,7 @@ func (p *progress) resume(s *survey, o *owner) ownerProgress {
 	return ownerProgress{}
 }
 
-// follow updates an owner's restart from its pods.
+// follow returns an owner's progress with its restart updated from its pods. It changes nothing.
 func (p *progress) follow(x ownerProgress, o *owner, now time.Time) ownerProgress {
 	live := map[string]bool{}
 	for _, pod := range o.pods {

@@ -238,6 +238,18 @@ func TestARestartRaisesNoAlarm(t *testing.T) {
 	})
 }
 
+// The gate does not pass between the last pod's eviction and the next pass.
+func TestTheLastReplacementHoldsTheGate(t *testing.T) {
+	inBubble(t, &Config{}, func(t *testing.T, f *fixture) {
+		f.deploy("a/web", reload.Restart, 1, fromVolume)
+		f.run(time.Minute)
+		f.rotate(document.ReasonRequested)
+		f.run(time.Second)
+		f.pods[0].Deletion = time.Now()
+		contains(t, f.waits(), "replacing pod web-1")
+	})
+}
+
 func TestRestartsAreBounded(t *testing.T) {
 	inBubble(t, &Config{MaxConcurrent: 4}, func(t *testing.T, f *fixture) {
 		for i := range 20 {

@@ -69,6 +69,7 @@ func TestEverySwitchIsGuarded(t *testing.T) {
 		"writeStatus": "enforcement does not depend on it", "istio.sidecarCRLs": "`revoke` reports who enforces it",
 		"istio.noSidecarCRLs": "`revoke` reports who enforces it", "mesh.injection.metrics": "it carries no traffic",
 		"installCRD": "the CRD is kept", "protectNamespaces": "no pod uses it", "logging": "no pod uses it",
+		"restarts.enabled": "no tenant may keep an admin from withdrawing the right to evict; `status` names those that ask",
 	}
 	data, err := os.ReadFile(chartFile(t, "values.yaml"))
 	if err != nil {

@@ -24,7 +24,7 @@ terminationMessagePolicy: FallbackToLogsOnError
 {{- define "chancery.volumeWebhook" -}}
 {{- /* With other clusters in that list, the servers would not know which one calls, and would refuse to start. */}}
 {{- $ownList := hasKey ((.Values.server.config).policy | default dict) "clusters" }}
-{{- $needed := or .Values.agent.enabled (.Values.restarts).enabled (.Values.linkerd).enabled }}
+{{- $needed := or .Values.agent.enabled (.Values.restarts).enabled }}
 {{- $on := and $needed .Values.policy.enabled .Values.policy.webhook (include "chancery.servers" .) }}
 {{- if and $on (or (not $ownList) (include "chancery.policyWebhook" .)) }}true{{ end }}
 {{- end }}

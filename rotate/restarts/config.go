@@ -65,7 +65,7 @@ func Parse(c *Config) (Settings, error) {
 func (s Settings) Refusal(namespace string) string {
 	switch {
 	case !s.Enabled:
-		return "the servers may not evict pods; an admin allows that with the chart value restarts.enabled, or the " +
+		return "the servers may not evict pods; an admin allows that with restarts.enabled in the chart, or with the " +
 			"config key restarts"
 	case len(s.namespaces) > 0 && !slices.Contains(s.namespaces, namespace):
 		return "the servers may not evict pods in this namespace; an admin can add it to restarts.namespaces"

@@ -7,6 +7,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/kube/reload"
 	"github.com/chancery-project/chancery/rotate/phases"
@@ -61,6 +62,7 @@ type judge struct {
 
 	rotation *document.Rotation // nil unless a root rotation, or a theft, makes demands
 	ended    time.Time          // of the rotation, if it has finished
+	removed  time.Time          // when the root that an undo brings back was removed; otherwise zero
 	target   *secrets.Target
 	// awaitsSecrets is set while the gate secrets holds the phase. Afterwards, a Secret that lags has been left behind.
 	awaitsSecrets bool
@@ -83,6 +85,16 @@ func demanding(s *document.DomainState) (_ *document.Rotation, ended time.Time) 
 		break
 	}
 	return nil, ended
+}
+
+// removalOf returns when the root that a rotation brings back was removed, or zero if it is no undo. r may be nil.
+func removalOf(s *document.DomainState, r *document.Rotation) time.Time {
+	if r == nil || r.Reason != document.ReasonUndo {
+		return time.Time{}
+	}
+	return collect.Find(s.Past, func(past document.PastRotation) bool {
+		return past.FromRoot == r.ToRoot && past.Phase == document.PhaseRetire
+	}).Since
 }
 
 // needsOf returns the needs of a pod that has asked for restarts.
@@ -132,6 +144,8 @@ func (j *judge) rootsNeed(l loading) need {
 		return need{}
 	case r.Phase == document.PhaseRetire:
 		why = "started before the old root was removed"
+	case l.precedes(j.removed): // it still has the root that returns
+		return need{}
 	case r.Phase != document.PhaseDistribute: // only a pod that distribute has left behind lacks the root
 		if r.Back || !l.precedes(r.Started) {
 			return need{}

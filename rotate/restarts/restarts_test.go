@@ -81,6 +81,23 @@ func TestAPauseAndARollbackRestartNothingTwice(t *testing.T) {
 	})
 }
 
+// An undo restarts only the pods that have dropped the root which it brings back.
+func TestAnUndoSparesPodsThatStillHaveTheRoot(t *testing.T) {
+	inBubble(t, &Config{}, func(t *testing.T, f *fixture) {
+		kept := f.deploy("a/kept", reload.Restart, 2, fromVolume)
+		f.run(time.Minute)
+		f.state().Past = document.PastRotations{{Rotation: document.Rotation{
+			Kind: document.KindRoot, Phase: document.PhaseRetire, FromRoot: pki.ID(f.roots[1]), Since: time.Now(),
+		}}}
+		dropped := f.deploy("a/dropped", reload.Restart, 2, fromVolume)
+		f.run(time.Minute)
+		f.rotate(document.ReasonUndo)
+		f.run(2 * time.Minute)
+		f.expect("in distribute", kept, 0)
+		f.expect("in distribute", dropped, 2)
+	})
+}
+
 func TestOnlyPodsThatConsentAreEvicted(t *testing.T) {
 	inBubble(t, &Config{Namespaces: []string{"a", "b"}}, func(t *testing.T, f *fixture) {
 		f.namespaces["a"] = reload.Restart

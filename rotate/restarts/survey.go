@@ -118,6 +118,7 @@ func (sv *surveyor) survey(state *document.DomainState, now time.Time) *survey {
 	c := sv.config
 	s := &survey{judge: &judge{config: c, now: now, format: c.Replica.Document().Format}, snapshot: c.Cluster.Snapshot()}
 	s.rotation, s.ended = demanding(state)
+	s.removed = removalOf(state, s.rotation)
 	if !anyAsks(s.snapshot) {
 		if c.Settings.Enabled { // otherwise a cluster that cannot be read holds no rotation
 			s.err = s.snapshot.Err

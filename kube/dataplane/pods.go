@@ -12,11 +12,18 @@ const OwnProxyLabel = "chancery.dev/proxy"
 // InjectLabel asks for Chancery's proxy with the value "enabled", and declines it with "disabled".
 const InjectLabel = "chancery.dev/inject"
 
-// The containers that injection adds. Only capture by the pod needs InitContainer.
+// The containers that injection adds, in the order in which they start. A pod of release 0.9.0 has no DrainContainer,
+// and an InitContainer only if it installs its own rules.
 const (
 	InitContainer  = "chancery-init"
 	ProxyContainer = "chancery-proxy"
+	DrainContainer = "chancery-drain"
 )
+
+// IsInjectedContainer reports whether injection adds a container of this name.
+func IsInjectedContainer(name string) bool {
+	return name == InitContainer || name == ProxyContainer || name == DrainContainer
+}
 
 // ZtunnelAccount is the name of the service account that Istio gives ztunnel.
 const ZtunnelAccount = "ztunnel"

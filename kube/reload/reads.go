@@ -40,7 +40,7 @@ const rootsKey = "ca.crt"
 // Secret for the program. Chancery's own containers follow rotations by themselves.
 func readsOf(o *corev1.Pod) (all []Read) {
 	for i, c := range slices.Concat(o.Spec.InitContainers, o.Spec.Containers) {
-		if c.Name == dataplane.ProxyContainer || c.Name == dataplane.InitContainer {
+		if dataplane.IsInjectedContainer(c.Name) {
 			continue
 		}
 		var started time.Time

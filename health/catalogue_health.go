@@ -21,6 +21,12 @@ var presenceEntries = []Entry{
 		"Scheduled pods have not got their volumes or a ready proxy from Chancery, whatever the cause.",
 		"`kubectl describe pod` shows the kubelet's errors, and `chancery why NAMESPACE/POD` " +
 			"checks the agent. The CSIDriver csi.chancery.dev must exist."},
+	{"proxy.crashing", warns,
+		"The proxy or sidecar agent of running pods keeps crashing, or does not start again. While a proxy is down, " +
+			"its pod's connections and probes fail. The finding ends when the container has stayed up for 10 " +
+			"minutes, and for twice its last run.",
+		"After OOMKilled, raise the container's memory limit as the finding says. Otherwise read `kubectl logs " +
+			"--previous POD -c CONTAINER`, and the pod's events."},
 	{"proxy.not-injected", warns,
 		"Running pods ask for a proxy by their own or their Namespace's label, and have none. Anyone can call them.",
 		"If the webhook chancery-inject is missing, upgrade the release. Then replace the pods, as with `kubectl " +

@@ -47,8 +47,17 @@
 //     that waits for another volume or for its image has them. Nothing is known during an agent's first 30 seconds.
 //   - An injected container cannot be pulled, fails, or keeps the pod's own containers from starting.
 //
-// Once one of the pod's own containers has started, only its SVID is judged. Volumes that name csi.spiffe.io are not
+// Once one of the pod's own containers has started, it no longer waits. Volumes that name csi.spiffe.io are not
 // checked, because another driver may serve them.
+//
+// `proxy.crashing` covers the containers chancery-proxy, istio-proxy, linkerd-proxy and chancery-agent, in pods that
+// are injected, mount a volume of the driver, or have got a certificate themselves. It is raised in two cases:
+//
+//   - The container has exited for at least the third time, after a run of less than an hour. Runs that began in the
+//     first minute of the pod's sandbox, or that a reboot ended, do not count.
+//   - The container has exited, and a minute later the kubelet still cannot start it, or will not.
+//
+// A pod that is being deleted, or whose own containers have finished, has no such finding.
 //
 // `proxy.not-injected` needs `mesh.injection`. It does not cover a pod with another mesh's proxy.
 //

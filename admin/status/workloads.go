@@ -82,7 +82,8 @@ type WorkloadsResult struct {
 var failingStates = []adminv1.WorkloadState{
 	adminv1.WorkloadState_WORKLOAD_STATE_INVALID, adminv1.WorkloadState_WORKLOAD_STATE_UNSERVED,
 	adminv1.WorkloadState_WORKLOAD_STATE_OVERDUE, adminv1.WorkloadState_WORKLOAD_STATE_UNDELIVERED,
-	adminv1.WorkloadState_WORKLOAD_STATE_WAITING, adminv1.WorkloadState_WORKLOAD_STATE_UNINJECTED,
+	adminv1.WorkloadState_WORKLOAD_STATE_CRASHING, adminv1.WorkloadState_WORKLOAD_STATE_WAITING,
+	adminv1.WorkloadState_WORKLOAD_STATE_UNINJECTED,
 }
 
 // findingFor returns the finding about n workloads in a failing state.
@@ -96,6 +97,8 @@ func findingFor(state adminv1.WorkloadState, n int, examples []*adminv1.Workload
 		return health.Found("agent.undelivered", health.Critical, subject, "did not get a valid SVID%s", list)
 	case adminv1.WorkloadState_WORKLOAD_STATE_OVERDUE:
 		return health.Found("workload.stale", health.Warning, subject, "missed a renewal%s", list)
+	case adminv1.WorkloadState_WORKLOAD_STATE_CRASHING:
+		return health.Found("proxy.crashing", health.Warning, text.Count(n, "pod"), "cannot keep a proxy running%s", list)
 	case adminv1.WorkloadState_WORKLOAD_STATE_WAITING:
 		return health.Found("pod.waiting", health.Warning, text.Count(n, "pod"), "cannot start%s", list)
 	case adminv1.WorkloadState_WORKLOAD_STATE_UNINJECTED:

@@ -42,6 +42,8 @@ const (
 	WorkloadState_WORKLOAD_STATE_WAITING WorkloadState = 6
 	// A running pod has opted in to injection, and has no proxy.
 	WorkloadState_WORKLOAD_STATE_UNINJECTED WorkloadState = 7
+	// A pod's proxy or sidecar agent keeps crashing.
+	WorkloadState_WORKLOAD_STATE_CRASHING WorkloadState = 8
 )
 
 // Enum value maps for WorkloadState.
@@ -55,6 +57,7 @@ var (
 		5: "WORKLOAD_STATE_UNSERVED",
 		6: "WORKLOAD_STATE_WAITING",
 		7: "WORKLOAD_STATE_UNINJECTED",
+		8: "WORKLOAD_STATE_CRASHING",
 	}
 	WorkloadState_value = map[string]int32{
 		"WORKLOAD_STATE_UNKNOWN":     0,
@@ -65,6 +68,7 @@ var (
 		"WORKLOAD_STATE_UNSERVED":    5,
 		"WORKLOAD_STATE_WAITING":     6,
 		"WORKLOAD_STATE_UNINJECTED":  7,
+		"WORKLOAD_STATE_CRASHING":    8,
 	}
 )
 
@@ -1379,7 +1383,7 @@ const file_chancery_fleet_proto_rawDesc = "" +
 	"\bexamples\x18\x03 \x03(\v2\x1c.chancery.v1.WorkloadExampleR\bexamples\"?\n" +
 	"\x0fWorkloadExample\x12\x12\n" +
 	"\x04text\x18\x01 \x01(\tR\x04text\x12\x18\n" +
-	"\arestart\x18\x02 \x01(\tR\arestart*\xfa\x01\n" +
+	"\arestart\x18\x02 \x01(\tR\arestart*\x97\x02\n" +
 	"\rWorkloadState\x12\x1a\n" +
 	"\x16WORKLOAD_STATE_UNKNOWN\x10\x00\x12\x1d\n" +
 	"\x19WORKLOAD_STATE_UNOBSERVED\x10\x01\x12\x1a\n" +
@@ -1388,7 +1392,8 @@ const file_chancery_fleet_proto_rawDesc = "" +
 	"\x1aWORKLOAD_STATE_UNDELIVERED\x10\x04\x12\x1b\n" +
 	"\x17WORKLOAD_STATE_UNSERVED\x10\x05\x12\x1a\n" +
 	"\x16WORKLOAD_STATE_WAITING\x10\x06\x12\x1d\n" +
-	"\x19WORKLOAD_STATE_UNINJECTED\x10\a2\xb1\x01\n" +
+	"\x19WORKLOAD_STATE_UNINJECTED\x10\a\x12\x1b\n" +
+	"\x17WORKLOAD_STATE_CRASHING\x10\b2\xb1\x01\n" +
 	"\x05Fleet\x12S\n" +
 	"\fSurveyAgents\x12 .chancery.v1.SurveyAgentsRequest\x1a!.chancery.v1.SurveyAgentsResponse\x12S\n" +
 	"\x0fSurveyWorkloads\x12#.chancery.v1.SurveyWorkloadsRequest\x1a\x1b.chancery.v1.WorkloadSurveyB2Z0github.com/chancery-project/chancery/api/adminv1b\x06proto3"

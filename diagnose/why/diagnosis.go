@@ -42,10 +42,12 @@ func runChecks(r *Report, in *inspection, extensions []Extension) identityState 
 	subject.checkVolumes()
 	subject.checkNames()
 	checkServers(r, in)
+	workloads := surveyWorkloads(in)
+	checkCrash(r, workloads)
 	svids := &svidCheck{report: r, in: in}
 	holders := holderCheck{report: r, in: in, svids: svids, extensions: extensions, revoked: subject.revoked}
 	holders.run()
-	checkWorkloads(r, in)
+	checkWorkloads(r, workloads)
 	checkPrograms(r, in.Answers)
 	for _, x := range extensions {
 		x.CheckSubject(r, in.Answers)

@@ -100,6 +100,15 @@ var cases = []struct {
 }{
 	{"healthy", func(*podFacts) {}, Healthy, "Server, agent and proxy agree"},
 	{"no proxy", func(s *podFacts) { s.agent.Report.Consumers = nil }, Healthy, "Server and agent agree; no proxy"},
+	{"crashing proxy", func(s *podFacts) {
+		s.proxy.BundleGeneration-- // a consequence, which must not hide the cause
+		s.Workloads, _ = proto.Marshal(&adminv1.WorkloadSurvey{Holders: []*adminv1.Holder{{
+			Others: []*adminv1.WorkloadGroup{{
+				State: adminv1.WorkloadState_WORKLOAD_STATE_CRASHING, Count: 1,
+				Examples: []*adminv1.WorkloadExample{{Text: "OOMKilled"}},
+			}},
+		}}})
+	}, Unhealthy, "but there is a problem: it cannot keep a proxy running: OOMKilled"},
 	{"refused agent", func(s *podFacts) { s.Agents = nil; s.Refusals = refusal("agent", "", "AGENT_UNSUPPORTED", 1) },
 		Unhealthy, "has a problem: the server refuses its agent"},
 	{"agent refused before its upgrade", func(s *podFacts) {

@@ -37,7 +37,7 @@ func checkConsumers(report *Report, in *inspection, r *adminv1.AgentReport) (com
 				"%s is no longer connected, and may still use %s", consumerName(c), in.describe(svids[len(svids)-1]))
 		}
 	}
-	if len(r.GetConsumers()) == 0 {
+	if len(r.GetConsumers()) == 0 && !report.crashing {
 		fix := "if one should be, check that it mounts the agent's socket and uses its path"
 		if in.Request.GetMachine() != "" {
 			fix = "if one should be, check that it uses the agent's socket and matches a registration"

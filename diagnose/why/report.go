@@ -50,6 +50,7 @@ type Report struct {
 	// agentAbsent is also worth asking again, because the agent may be moving to another replica.
 	agentAbsent bool
 	missing     bool // there is no such pod or machine
+	crashing    bool // the pod's proxy keeps crashing
 }
 
 // Add adds a check. name is the check's stable name, and fix is the remedy, if there is one.

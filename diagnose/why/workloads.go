@@ -3,12 +3,14 @@ package why
 import (
 	"cmp"
 	"errors"
+	"slices"
 	"strings"
 
 	"google.golang.org/protobuf/proto"
 
 	"github.com/chancery-project/chancery/admin/status"
 	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/health"
 )
 
 // deliveryFixes has the remedies for findings of status.CheckWorkloads, by their IDs.
@@ -17,8 +19,11 @@ var deliveryFixes = map[string]string{
 	"proxy.not-injected": "check that the webhook chancery-inject exists, and replace the pod",
 }
 
-// checkWorkloads applies the check of `chancery status` to the subject's workloads alone.
-func checkWorkloads(report *Report, in *inspection) {
+// FixCrash is the remedy for a proxy that keeps crashing.
+const FixCrash = "unless the reason shows the remedy, read `kubectl logs --previous POD -c CONTAINER`"
+
+// surveyWorkloads applies the check of `chancery status` to the subject's workloads alone.
+func surveyWorkloads(in *inspection) *status.WorkloadsResult {
 	var answers []*status.WorkloadsAnswer
 	for _, a := range in.Answers {
 		one := &status.WorkloadsAnswer{Replica: a.GetReplica(), Err: errors.New("it does not report them")}
@@ -27,8 +32,25 @@ func checkWorkloads(report *Report, in *inspection) {
 		}
 		answers = append(answers, one)
 	}
-	r := status.CheckWorkloads(answers, !in.partial())
+	return status.CheckWorkloads(answers, !in.partial())
+}
+
+func isCrash(f health.Finding) bool { return f.ID == "proxy.crashing" }
+
+// checkCrash reports a proxy that keeps crashing. It precedes the checks of the holders, whose problems it may cause.
+func checkCrash(report *Report, r *status.WorkloadsResult) {
+	if i := slices.IndexFunc(r.Findings, isCrash); i >= 0 {
+		report.crashing = true
+		report.Add("proxy", Problem, FixCrash, "it %s", r.Findings[i].Problem)
+	}
+}
+
+// checkWorkloads reports the other findings about the subject's workloads.
+func checkWorkloads(report *Report, r *status.WorkloadsResult) {
 	for _, f := range r.Findings {
+		if isCrash(f) {
+			continue
+		}
 		fix := cmp.Or(deliveryFixes[f.ID], "fix the stated cause, or restart what is named")
 		report.AddBehind("delivery", fix, "%s %s", f.Subject, f.Problem)
 	}

@@ -54,11 +54,12 @@ type briefPod struct{ corev1.Pod }
 
 // needsWhole reports whether an encoded pod must be decoded in full, because its record depends on its volumes and
 // containers. That is so for a pending pod with a volume of the driver (see waitOf), for any pod with a volume of files
-// (see volumes.Use), and for one with the annotation of package reload. A running pod that is merely injected has no
-// such volume. The search for substrings may say yes too often, which is harmless.
+// (see volumes.Use), for one whose proxy has exited, and for one with the annotation of package reload. A running pod
+// that is merely injected has no such volume. The search for substrings may say yes too often, which is harmless.
 func needsWhole(data []byte) bool {
 	const metadata, spec, status, phase = 1, 2, 3, 1 // protobuf field numbers
-	if bytes.Contains(kube.Field(data, metadata), []byte(reload.Annotation)) {
+	if bytes.Contains(kube.Field(data, metadata), []byte(reload.Annotation)) ||
+		hasExitedSidecar(kube.Field(data, status)) {
 		return true
 	}
 	if string(kube.Field(kube.Field(data, status), phase)) == string(corev1.PodPending) {

@@ -13,7 +13,8 @@ import (
 	"github.com/chancery-project/chancery/kube/volumes"
 )
 
-// Wait describes a scheduled pod that needs Chancery, and none of whose own containers has started.
+// Wait describes a scheduled pod that may be waiting for Chancery: none of its own containers has started, or its proxy
+// has crashed.
 type Wait struct {
 	Since int64 // in Unix seconds
 	// Proxy is the reason why the injected proxy holds the pod back. If it is empty, the pod's status does not show
@@ -21,6 +22,8 @@ type Wait struct {
 	// not mounted all of its Volumes.
 	Proxy   string
 	Volumes int // how many of the driver's volumes the pod mounts
+	// Crash is set, in place of Since and Proxy, for a pod that does not wait for its first start. See Pod.CrashAt.
+	Crash *Crash
 }
 
 // maxReason bounds a reason in a container's status.
@@ -28,6 +31,17 @@ const maxReason = 64
 
 // waitOf describes what a pod may be waiting for. It returns nil for a pod that cannot be waiting for Chancery.
 func waitOf(o *corev1.Pod) *Wait {
+	if w := waitToStart(o); w != nil {
+		return w
+	}
+	if c := crashOf(o); c != nil {
+		return &Wait{Volumes: volumes.UseOf(&o.Spec).Mounted, Crash: c}
+	}
+	return nil
+}
+
+// waitToStart is waitOf for a pod that mounts a volume of the driver, and none of whose own containers has started.
+func waitToStart(o *corev1.Pod) *Wait {
 	if o.Status.Phase != corev1.PodPending || o.Spec.NodeName == "" {
 		return nil
 	}

@@ -55,11 +55,11 @@ func TestWhatAPendingPodWaitsFor(t *testing.T) {
 		proxy, own corev1.ContainerStatus
 		want       *Wait
 	}{
-		"perhaps its volumes": {untouched, untouched, &Wait{2000, "", 1}},
+		"perhaps its volumes": {untouched, untouched, &Wait{2000, "", 1, nil}},
 		"the proxy's image": {
-			waiting("ErrImagePull", ""), untouched, &Wait{2000, "container chancery-proxy is in ErrImagePull", 1},
+			waiting("ErrImagePull", ""), untouched, &Wait{2000, "container chancery-proxy is in ErrImagePull", 1, nil},
 		},
-		"the gate":                  {running, gated, &Wait{3000, "it is not ready", 1}},
+		"the gate":                  {running, gated, &Wait{3000, "it is not ready", 1, nil}},
 		"its own image":             {running, waiting("ImagePullBackOff", ""), nil},
 		"its own image, silently":   {running, untouched, nil},
 		"its own Secret":            {running, waiting("CreateContainerConfigError", `secret "db" not found`), nil},

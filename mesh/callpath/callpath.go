@@ -91,6 +91,9 @@ type Facts struct {
 	// Cilium is set if Cilium's agent runs on the client's node.
 	Cilium bool `json:"cilium,omitempty"`
 
+	// Crashes describe the proxies that keep crashing, in the client's pod and in the first few of the service's.
+	Crashes []string `json:"crashes,omitempty"`
+
 	// Found is set if the service exists. Ports are all of its ports, and Port is nil if it lacks the one asked for.
 	Found bool     `json:"found,omitempty"`
 	Host  string   `json:"host,omitempty"`

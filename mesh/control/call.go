@@ -17,6 +17,7 @@ import (
 	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/kube/dataplane"
+	"github.com/chancery-project/chancery/kube/podwatch"
 	"github.com/chancery-project/chancery/mesh"
 	"github.com/chancery-project/chancery/mesh/ads"
 	"github.com/chancery-project/chancery/mesh/callpath"
@@ -30,6 +31,7 @@ import (
 const (
 	maxBackendKinds = 10
 	maxClosures     = 5
+	maxCrashes      = 5
 	policiesTimeout = 5 * time.Second
 )
 
@@ -41,7 +43,8 @@ type callDescriber struct {
 	findings   *Findings   // of that publisher's objects
 	publishers *Publishers // a waypoint may be in another cluster
 	global     *globalGroup
-	ztunnels   *Ztunnels // nil without mesh.ztunnel
+	ztunnels   *Ztunnels       // nil without mesh.ztunnel
+	pods       podwatch.Shared // may be nil
 
 	// See Controller.Traffic.
 	subscribe func(policy.Workload) meshsync.PolicySubscription
@@ -52,6 +55,7 @@ type callDescriber struct {
 func (c *callDescriber) describe(
 	ctx context.Context, f *callpath.Facts, client party, q *adminv1.DescribeCallRequest,
 ) error {
+	c.describeCrash(f, client)
 	service := registry.Name{Namespace: q.GetServiceNamespace(), Name: q.GetService()}
 	// A call to an ExternalName Service of the client's namespace is a call to that Service's host.
 	if x := c.objects.externalName(service); x != nil && service.Namespace == client.Namespace {
@@ -64,6 +68,19 @@ func (c *callDescriber) describe(
 		return c.describeHost(ctx, f, client, q)
 	}
 	return nil
+}
+
+// describeCrash adds the crash of a pod's proxy, if it has one.
+func (c *callDescriber) describeCrash(f *callpath.Facts, p party) {
+	if c.pods == nil || c.pods(p.Cluster) == nil || len(f.Crashes) == maxCrashes {
+		return
+	}
+	if pod := c.pods(p.Cluster).Get(p.Namespace, p.Name); pod != nil {
+		if crash := pod.CrashAt(time.Now()); crash != nil {
+			f.Crashes = collect.AppendNew(f.Crashes,
+				fmt.Sprintf("pod %s/%s cannot keep a proxy running: %s", p.Namespace, p.Name, crash))
+		}
+	}
 }
 
 // describeService adds the facts about a call to a port of a destination. published is the destination as the table has
@@ -170,6 +187,9 @@ func (c *callDescriber) describeBackends(
 			port := e.Port(in.Ports[i])
 			p := partiesOf(c.publisher).partyAt(in.Cluster, e, port, podless)
 			parties[e.Address.String()] = p
+			if p.Namespace == service.Namespace { // a scoped admin may not see other pods
+				c.describeCrash(f, p)
+			}
 			f.Endpoints++
 			if !e.Ready || port == 0 {
 				continue

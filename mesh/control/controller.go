@@ -182,7 +182,7 @@ func (c *Controller) Traffic(
 		}
 		t.describers[p] = &callDescriber{
 			settings: p.settings, objects: p.objects, publisher: p, findings: findings, publishers: ps,
-			global: c.global, ztunnels: c.Ztunnels, subscribe: subscribe, notices: notices,
+			global: c.global, ztunnels: c.Ztunnels, pods: c.env.PodWatch, subscribe: subscribe, notices: notices,
 		}
 	}
 	return t

@@ -57,6 +57,9 @@ func DiagnoseCall(c Call, f *callpath.Facts, pods ...why.Report) CallReport {
 	if port := c.Ends.GetPort(); port != 0 {
 		d.Subject += fmt.Sprint(":", port)
 	}
+	for _, crash := range f.Crashes { // first, because they may cause other problems
+		d.Add("proxy", why.Problem, why.FixCrash, "%s", crash)
+	}
 	if d.checkClient() && !d.checkOutside() && d.checkService() && d.checkEndpoints() {
 		for i := range f.Backends {
 			d.checkBackends(&f.Backends[i])

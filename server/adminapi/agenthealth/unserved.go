@@ -25,7 +25,7 @@ type unservedNode struct {
 	pods     []podauth.Unserved
 }
 
-// unservedPods returns the nodes by the key of their holder. It fills in v.frozen.
+// unservedPods returns the nodes by the key of their holder. It fills in v.frozen and v.crashed.
 func (v *pass) unservedPods() map[uint64]*unservedNode {
 	all := map[uint64]*unservedNode{}
 	for cluster, w := range v.clusters {
@@ -37,6 +37,7 @@ func (v *pass) unservedPods() map[uint64]*unservedNode {
 			all[n.holder.Key] = n
 			for _, p := range pods {
 				v.frozen[p.Hash] = p.Frozen && !p.Pending
+				v.addCrash(cluster, p.Pod)
 			}
 		}
 	}
@@ -49,7 +50,7 @@ func (t tally) addUnserved(pods []podauth.Unserved) {
 	for _, p := range pods {
 		switch {
 		case !t.includes(p.Hash): // not asked for
-		case p.Wait != nil:
+		case p.Wait != nil && p.Wait.Crash == nil:
 			t.addWaiting(p.Pod)
 		case p.LacksProxy && t.now.Sub(p.OptedInLater) >= health.Grace("proxy.not-injected"):
 			t.count(adminv1.WorkloadState_WORKLOAD_STATE_UNINJECTED, 1, func() *adminv1.WorkloadExample {

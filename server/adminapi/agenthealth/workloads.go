@@ -120,8 +120,9 @@ type pass struct {
 	clusters map[string]watch
 	ambient  map[ambientKey][]*podwatch.Pod // filled in by node, on demand
 	frozen   map[delivered.PodHash]bool     // the running pods that mount their SVID by a subPath
-	describe bool                           // add examples to the groups
-	only     delivered.PodHash              // unless it is zero, no other pod counts
+	crashed  map[delivered.PodHash]*crashedPod
+	describe bool              // add examples to the groups
+	only     delivered.PodHash // unless it is zero, no other pod counts
 }
 
 // watch is the pods of a cluster. PodIndex is nil if they are not watched.
@@ -139,7 +140,7 @@ func (w *Workloads) newPass() *pass {
 	v := &pass{
 		Workloads: w, now: time.Now(), issuers: issuerFaults(w.config.Document().Of(w.config.Domain)),
 		clusters: map[string]watch{}, ambient: map[ambientKey][]*podwatch.Pod{},
-		frozen: map[delivered.PodHash]bool{},
+		frozen: map[delivered.PodHash]bool{}, crashed: map[delivered.PodHash]*crashedPod{},
 	}
 	for name, c := range w.config.Clusters {
 		if watched, synced := c.PodsKnown(); watched {
@@ -165,6 +166,9 @@ func (v *pass) run(match func(*delivered.Holder) bool) *adminv1.WorkloadSurvey {
 	}
 	unserved := v.unservedPods()
 	add := func(h *delivered.Holder) {
+		if p := v.crashed[h.Pod]; p != nil {
+			p.served = true
+		}
 		if !match(h) || (!h.Connected && v.isGone(h)) {
 			return
 		}
@@ -190,6 +194,7 @@ func (v *pass) run(match func(*delivered.Holder) bool) *adminv1.WorkloadSurvey {
 			add(&n.holder)
 		}
 	}
+	out.Holders = append(out.Holders, v.crashHolders(match)...)
 	return out
 }
 

@@ -50,8 +50,9 @@
 // Once one of the pod's own containers has started, it no longer waits. Volumes that name csi.spiffe.io are not
 // checked, because another driver may serve them.
 //
-// `proxy.crashing` covers the containers chancery-proxy, istio-proxy, linkerd-proxy and chancery-agent, in pods that
-// are injected, mount a volume of the driver, or have got a certificate themselves. It is raised in two cases:
+// `proxy.crashing` covers the containers chancery-proxy, chancery-drain, istio-proxy, linkerd-proxy and chancery-agent,
+// in pods that are injected, mount a volume of the driver, or have got a certificate themselves. It is raised in two
+// cases:
 //
 //   - The container has exited for at least the third time, after a run of less than an hour. Runs that began in the
 //     first minute of the pod's sandbox, or that a reboot ended, do not count.

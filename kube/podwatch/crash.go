@@ -31,12 +31,13 @@ const (
 // minLoopRestarts is how many restarts must precede a run whose exit shows a loop.
 const minLoopRestarts = 2
 
-// sidecars has the containers whose crashes count, and for each what raises its memory limit.
+// sidecars has the containers whose crashes count, and for each the remedy for OOMKilled.
 var sidecars = map[string]string{
-	dataplane.ProxyContainer: "the annotation chancery.dev/proxy-memory-limit",
-	"istio-proxy":            "the annotation sidecar.istio.io/proxyMemoryLimit",
-	"linkerd-proxy":          "the annotation config.linkerd.io/proxy-memory-limit",
-	"chancery-agent":         "its resources.limits.memory",
+	dataplane.ProxyContainer: "raise its memory limit with the annotation chancery.dev/proxy-memory-limit",
+	dataplane.DrainContainer: "check that no admission webhook lowers its memory limit",
+	"istio-proxy":            "raise its memory limit with the annotation sidecar.istio.io/proxyMemoryLimit",
+	"linkerd-proxy":          "raise its memory limit with the annotation config.linkerd.io/proxy-memory-limit",
+	"chancery-agent":         "raise its resources.limits.memory",
 }
 
 // Crash describes a proxy or a sidecar agent that keeps exiting, or that has exited and does not start again.
@@ -74,7 +75,7 @@ func (c *Crash) String() string {
 		s += "; it runs now, and counts as recovered at " + text.Time(time.Unix(c.Until, 0))
 	}
 	if c.Reason == "OOMKilled" {
-		s += "; raise its memory limit with " + sidecars[c.Container]
+		s += "; " + sidecars[c.Container]
 	}
 	return s
 }
@@ -90,7 +91,7 @@ func crashOf(o *corev1.Pod) *Crash {
 				continue
 			}
 			sandbox, exists := sandboxSince(o)
-			if c := crashIn(&all[i], sandbox); c != nil && exists && !hasFinished(o) {
+			if c := crashIn(&all[i], max(sandbox, capturedAt(o))); c != nil && exists && !hasFinished(o) {
 				return c
 			}
 		}
@@ -98,7 +99,7 @@ func crashOf(o *corev1.Pod) *Crash {
 	return nil
 }
 
-// crashIn judges one container. sandbox is when the pod's sandbox was created.
+// crashIn judges one container. sandbox is when the pod's sandbox became ready for it.
 func crashIn(s *corev1.ContainerStatus, sandbox int64) *Crash {
 	last := s.State.Terminated
 	if last == nil {
@@ -151,6 +152,17 @@ func sandboxSince(o *corev1.Pod) (since int64, exists bool) {
 		}
 	}
 	return scheduledAt(o), true
+}
+
+// capturedAt returns when the injected init container last finished, in Unix seconds, or 0. It may have waited long for
+// the agent.
+func capturedAt(o *corev1.Pod) int64 {
+	for _, c := range o.Status.InitContainerStatuses {
+		if c.Name == dataplane.InitContainer && c.State.Terminated != nil {
+			return c.State.Terminated.FinishedAt.Unix()
+		}
+	}
+	return 0
 }
 
 // hasFinished reports whether all of a pod's own containers have exited for good, so that its sidecars may too.

@@ -183,6 +183,16 @@ func TestOrdinaryRestartsAreNoCrash(t *testing.T) {
 		k.crash(backOff, false)
 	}
 	k.stays(1000, false)
+
+	k.reboot(255, "Unknown") // the proxy starts late, because the init container has waited for the agent
+	k.pod.Status.InitContainerStatuses = append(k.pod.Status.InitContainerStatuses, corev1.ContainerStatus{
+		Name:  dataplane.InitContainer,
+		State: corev1.ContainerState{Terminated: &corev1.ContainerStateTerminated{FinishedAt: metav1.Unix(k.now, 0)}},
+	})
+	k.proxy = &k.pod.Status.InitContainerStatuses[0]
+	k.stays(100, false)
+	k.crash(0, false)
+	k.stays(100, false)
 }
 
 func TestAPodThatEndsHasNoCrash(t *testing.T) {

@@ -56,7 +56,7 @@ func waitToStart(o *corev1.Pod) *Wait {
 	for _, c := range slices.Concat(o.Status.InitContainerStatuses, o.Status.ContainerStatuses) {
 		mounted = mounted || !isUntouched(c)
 		switch {
-		case c.Name == dataplane.ProxyContainer || c.Name == dataplane.InitContainer:
+		case dataplane.IsInjectedContainer(c.Name):
 			w.Proxy = cmp.Or(w.Proxy, faultOf(c))
 			if c.State.Running != nil && c.RestartCount == 0 { // the time until now may have gone to pulling images
 				w.Since = max(w.Since, c.State.Running.StartedAt.Unix())
@@ -92,13 +92,17 @@ func isUntouched(c corev1.ContainerStatus) bool {
 
 // faultOf returns why an injected container holds back the next, or "".
 func faultOf(c corev1.ContainerStatus) string {
+	started := c.Started != nil && *c.Started
 	switch s := c.State; {
 	case isUntouched(c):
 	case s.Waiting != nil:
 		return fmt.Sprintf("container %s is in %s", c.Name, text.Clip(s.Waiting.Reason, maxReason))
 	case s.Terminated != nil && s.Terminated.ExitCode != 0:
 		return fmt.Sprintf("container %s has exited with %d", c.Name, s.Terminated.ExitCode)
-	case s.Running != nil && (c.Name == dataplane.InitContainer || c.Started == nil || !*c.Started):
+	case s.Running == nil:
+	case c.Name == dataplane.DrainContainer && !started: // its startup probe waits for the proxy
+		return "it is not ready"
+	case c.Name == dataplane.InitContainer || !started:
 		return fmt.Sprintf("container %s is still starting", c.Name)
 	}
 	return ""

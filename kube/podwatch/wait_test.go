@@ -87,6 +87,34 @@ func TestWhatAPendingPodWaitsFor(t *testing.T) {
 	}
 }
 
+func TestWhichInjectedContainerAPodWaitsFor(t *testing.T) {
+	var (
+		untouched = corev1.ContainerStatus{State: corev1.ContainerState{
+			Waiting: &corev1.ContainerStateWaiting{Reason: "PodInitializing"},
+		}}
+		done     = corev1.ContainerStatus{State: corev1.ContainerState{Terminated: new(corev1.ContainerStateTerminated)}}
+		running  = corev1.ContainerState{Running: &corev1.ContainerStateRunning{StartedAt: metav1.Unix(3000, 0)}}
+		starting = corev1.ContainerStatus{Started: new(false), State: running}
+		started  = corev1.ContainerStatus{Started: new(true), State: running}
+	)
+	for want, all := range map[string][]corev1.ContainerStatus{
+		"container chancery-init is still starting": {started, untouched, untouched},
+		"it is not ready": {done, started, starting},
+		"":                {done, started, started},
+	} {
+		for i, name := range []string{dataplane.InitContainer, dataplane.ProxyContainer, dataplane.DrainContainer} {
+			all[i].Name = name
+		}
+		o := withFiles("")
+		o.Status = corev1.PodStatus{
+			Phase: corev1.PodPending, InitContainerStatuses: all, ContainerStatuses: []corev1.ContainerStatus{untouched},
+		}
+		if got := recorded(t, o).Wait; (got == nil) != (want == "") || (got != nil && *got != Wait{3000, want, 1, nil}) {
+			t.Errorf("got %+v, want %q", got, want)
+		}
+	}
+}
+
 func TestOnlyASubPathWithTheSVIDFreezesIt(t *testing.T) {
 	for subPath, want := range map[string]bool{"": false, "bundle.pem": false, "svid.pem": true, "..data": true} {
 		if got := recorded(t, withFiles(subPath)).Frozen; got != want {

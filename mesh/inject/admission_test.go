@@ -27,23 +27,27 @@ func TestReinvocationKeepsChangesButNotTheGuards(t *testing.T) {
 	data, _ := admit(probedPod)
 	original, _ := decode(data)
 	want := original.DeepCopy()
-	c := &want.Spec.InitContainers[0]
-	c.Image = "mirror/" + c.Image
-	c.ImagePullPolicy = corev1.PullAlways
-	c.Resources.Limits = corev1.ResourceList{"cpu": resource.MustParse("500m")}
-	c.Env = append(c.Env, corev1.EnvVar{Name: "TZ", Value: "UTC"})
-	c.VolumeMounts = append(c.VolumeMounts, corev1.VolumeMount{Name: "data", MountPath: "/etc/localtime"})
-	c.SecurityContext.SELinuxOptions = &corev1.SELinuxOptions{Level: "s0:c1,c2"}
+	for i := range 3 {
+		c := &want.Spec.InitContainers[i]
+		c.Image = "mirror/" + c.Image
+		c.ImagePullPolicy = corev1.PullAlways
+		c.Resources.Limits = corev1.ResourceList{"cpu": resource.MustParse("500m")}
+		c.Env = append(c.Env, corev1.EnvVar{Name: "TZ", Value: "UTC"})
+		c.VolumeMounts = append(c.VolumeMounts, corev1.VolumeMount{Name: "data", MountPath: "/etc/localtime"})
+		c.SecurityContext.SELinuxOptions = &corev1.SELinuxOptions{Level: "s0:c1,c2"}
+	}
 	changed := want.DeepCopy()
-	c = &changed.Spec.InitContainers[0]
-	c.Command = []string{"true"}
-	c.Args = nil
-	c.RestartPolicy = nil
-	c.StartupProbe = nil
-	c.Lifecycle = nil
-	c.SecurityContext.RunAsUser = new(int64(1000))
-	c.SecurityContext.Privileged = new(true)
-	c.VolumeMounts = append(c.VolumeMounts, corev1.VolumeMount{Name: "token", MountPath: tokenDir})
+	for i := range 3 {
+		c := &changed.Spec.InitContainers[i]
+		c.Command = []string{"true"}
+		c.Args = nil
+		c.RestartPolicy = nil
+		c.StartupProbe = nil
+		c.Lifecycle = nil
+		c.SecurityContext.RunAsUser = new(int64(1000))
+		c.SecurityContext.Privileged = new(true)
+		c.VolumeMounts = append(c.VolumeMounts, corev1.VolumeMount{Name: "token", MountPath: tokenDir})
+	}
 	slices.Reverse(changed.Spec.InitContainers)
 	if got := readmit(t, *changed); !reflect.DeepEqual(got, *want) {
 		t.Errorf("got  %s\nwant %s", must(json.Marshal(got)), must(json.Marshal(want)))
@@ -64,17 +68,17 @@ func summary(c corev1.Container) string {
 func TestResources(t *testing.T) {
 	in := must(New(Config{Image: "chancery:1",
 		Requests: map[string]string{"cpu": "50m", "memory": "64Mi"}, Limits: map[string]string{"memory": "512Mi"}}))
-	for _, c := range []struct{ annotations, limits, quota, proxy string }{
-		{"", "", "", "50m/0 64Mi/512Mi"},
-		{"", "", "limits.cpu: 4", "50m/500m 64Mi/512Mi"},
-		{"", "default: {cpu: 200m, memory: 128Mi}", "limits.cpu: 4", "50m/200m 64Mi/512Mi"},
-		{"", "default: {cpu: 20m}, max: {memory: 48Mi}", "", "20m/20m 48Mi/48Mi"},
-		{"", "min: {cpu: 100m, memory: 1Gi}", "", "100m/0 1Gi/1Gi"},
-		{"", "default: {cpu: 1}, maxLimitRequestRatio: {cpu: 3, memory: 4}", "", "334m/1 128Mi/512Mi"},
-		{"", "type: Pod, max: {memory: 48Mi}", "", "50m/0 64Mi/512Mi"},
-		{"proxy-cpu-limit: 20m, proxy-memory-limit: 32Mi", "", "", "20m/20m 32Mi/32Mi"},
-		{"proxy-cpu-request: '.5', proxy-memory-request: 1Gi", "", "", "500m/0 1Gi/1Gi"},
-		{"proxy-cpu-limit: '2', proxy-memory-limit: 2Gi", "", "limits.cpu: 4", "50m/2 64Mi/2Gi"},
+	for _, c := range []struct{ annotations, limits, quota, proxy, helper string }{
+		{"", "", "", "50m/0 64Mi/512Mi", "5m/0 16Mi/64Mi"},
+		{"", "", "limits.cpu: 4", "50m/500m 64Mi/512Mi", "5m/100m 16Mi/64Mi"},
+		{"", "default: {cpu: 200m, memory: 128Mi}", "limits.cpu: 4", "50m/200m 64Mi/512Mi", "5m/100m 16Mi/64Mi"},
+		{"", "default: {cpu: 20m}, max: {memory: 48Mi}", "", "20m/20m 48Mi/48Mi", "5m/20m 16Mi/48Mi"},
+		{"", "min: {cpu: 100m, memory: 1Gi}", "", "100m/0 1Gi/1Gi", "100m/0 1Gi/1Gi"},
+		{"", "default: {cpu: 1}, maxLimitRequestRatio: {cpu: 3, memory: 4}", "", "334m/1 128Mi/512Mi", "34m/100m 16Mi/64Mi"},
+		{"", "type: Pod, max: {memory: 48Mi}", "", "50m/0 64Mi/512Mi", "5m/0 16Mi/64Mi"},
+		{"proxy-cpu-limit: 20m, proxy-memory-limit: 32Mi", "", "", "20m/20m 32Mi/32Mi", "5m/0 16Mi/64Mi"},
+		{"proxy-cpu-request: '.5', proxy-memory-request: 1Gi", "", "", "500m/0 1Gi/1Gi", "5m/0 16Mi/64Mi"},
+		{"proxy-cpu-limit: '2', proxy-memory-limit: 2Gi", "", "limits.cpu: 4", "50m/2 64Mi/2Gi", "5m/100m 16Mi/64Mi"},
 	} {
 		pod, _ := decode(string(must(yaml.YAMLToJSON([]byte(probedPod)))))
 		must(0, yaml.Unmarshal([]byte("{"+strings.ReplaceAll(c.annotations, "proxy-", "chancery.dev/proxy-")+"}"),
@@ -89,7 +93,7 @@ func TestResources(t *testing.T) {
 				got = append(got, summary(container))
 			}
 		}
-		if !slices.Equal(got, []string{c.proxy, c.proxy}) {
+		if !slices.Equal(got, []string{c.proxy, c.proxy, c.helper}) {
 			t.Errorf("%+v: got %q", c, got)
 		}
 	}

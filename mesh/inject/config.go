@@ -20,7 +20,7 @@ const DefaultProxyImage = "envoyproxy/envoy:v1.40.2"
 
 // Config describes the injected containers.
 type Config struct {
-	// Image is Chancery's image, for the init container of capture: pod. Required.
+	// Image is Chancery's image, which sets up each pod and runs its probes. Required.
 	Image string `json:"image"`
 	// ProxyImage is a stock Envoy image. Default envoyproxy/envoy:v1.40.2.
 	ProxyImage string `json:"proxyImage,omitempty"`
@@ -33,7 +33,7 @@ type Config struct {
 	Capture string `json:"capture,omitempty"`
 	// Requests are the proxy's resource requests, such as cpu: 50m.
 	Requests map[string]string `json:"requests,omitempty"`
-	// Limits are the resource limits of each injected container.
+	// Limits are the resource limits of each injected container. chancery-drain gets at most 100m and 64Mi.
 	Limits map[string]string `json:"limits,omitempty"`
 	// Metrics makes each proxy serve counters by peer identity, unless its pod opts out
 	// (docs/traffic/injection.md#proxy-metrics).

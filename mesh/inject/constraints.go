@@ -84,6 +84,7 @@ func (c *constraints) fit(container *corev1.Container) {
 		setMissing(&r.Requests, item.DefaultRequest)
 	}
 	c.addRequired(container)
+	shrinkHelper(container)
 	for _, item := range items {
 		for name, least := range item.Min {
 			raise(r.Requests, name, least)
@@ -106,7 +107,7 @@ func (c *constraints) fit(container *corev1.Container) {
 // addRequired sets the values without which a quota rejects a container.
 func (c *constraints) addRequired(container *corev1.Container) {
 	r := &container.Resources
-	limits := requiredLimits()
+	limits := requiredLimits(container)
 	for _, quota := range c.quotas.Items {
 		for key := range quota.Spec.Hard {
 			switch key {

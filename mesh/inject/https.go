@@ -73,14 +73,22 @@ func mountClientSecrets(secrets []string, proxy *corev1.Container) (all []corev1
 	return all
 }
 
-// mountCertificates gives the proxy a gateway's Secrets, and returns their volumes. The kubelet keeps these up to date.
-func mountCertificates(secrets []string, proxy *corev1.Container) (all []corev1.Volume) {
+// mountCertificates gives a gateway's Secrets to the proxy and to the two containers that check them, and returns their
+// volumes. The kubelet keeps these up to date.
+func mountCertificates(secrets []string, setup, proxy, helper *corev1.Container) (all []corev1.Volume) {
+	if len(secrets) > 0 {
+		helper.Args = append(helper.Args, "--bootstrap="+bootstrapFile)
+		helper.VolumeMounts = append(helper.VolumeMounts, socketMount)
+	}
 	for i, secret := range secrets {
 		name := httpsVolume + strconv.Itoa(i)
 		dir := httpsDir + strconv.Itoa(i) + "/" + secret
 		all = append(all, secretVolume(name, secret))
-		proxy.Command = append(proxy.Command, "--https-cert-dir="+dir)
-		proxy.VolumeMounts = append(proxy.VolumeMounts, corev1.VolumeMount{Name: name, MountPath: dir, ReadOnly: true})
+		setup.Args = append(setup.Args, "--https-cert-dir="+dir)
+		helper.Args = append(helper.Args, "--https-cert-dir="+dir)
+		for _, c := range []*corev1.Container{setup, proxy, helper} {
+			c.VolumeMounts = append(c.VolumeMounts, corev1.VolumeMount{Name: name, MountPath: dir, ReadOnly: true})
+		}
 	}
 	return all
 }

@@ -16,7 +16,7 @@ func gatewayPod(labels, annotations string) string {
 
 const httpsPorts = `chancery.dev/https-ports: "8443_9443"`
 
-func TestOnlyTheProxyGetsAGatewaysSecrets(t *testing.T) {
+func TestOnlyInjectedContainersGetAGatewaysSecrets(t *testing.T) {
 	admitted, rejection := admit(gatewayPod(httpsPorts, `chancery.dev/https-secrets: "a, b.example"`))
 	if rejection != "" {
 		t.Fatal(rejection)
@@ -29,12 +29,13 @@ func TestOnlyTheProxyGetsAGatewaysSecrets(t *testing.T) {
 			for _, c := range slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers) {
 				i := slices.IndexFunc(c.VolumeMounts, func(m corev1.VolumeMount) bool { return m.Name == v.Name })
 				if v.Secret != nil && i >= 0 {
-					named := slices.Contains(c.Command, "--https-cert-dir="+c.VolumeMounts[i].MountPath)
+					named := slices.Contains(c.Args, "--https-cert-dir="+c.VolumeMounts[i].MountPath)
 					got = append(got, fmt.Sprint(v.Secret.SecretName, " ", c.Name, " ", named))
 				}
 			}
 		}
-		want := "a chancery-proxy true, b.example chancery-proxy true"
+		want := "a chancery-init true, a chancery-proxy false, a chancery-drain true, " +
+			"b.example chancery-init true, b.example chancery-proxy false, b.example chancery-drain true"
 		if strings.Join(got, ", ") != want {
 			t.Errorf("the Secrets are mounted as %q", got)
 		}

@@ -8,7 +8,9 @@ import (
 	"sync"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/util/validation"
 
+	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/kube/dataplane"
 	"github.com/chancery-project/chancery/kube/names"
 	"github.com/chancery-project/chancery/mesh"
@@ -24,6 +26,9 @@ const (
 	Enabled  = "enabled"
 	Disabled = "disabled"
 )
+
+// ReleaseLabel records the release that injected a pod.
+const ReleaseLabel = "chancery.dev/release"
 
 // Annotations of a pod that exclude traffic from capture. Without the prefix, each is a flag of `proxy capture`.
 const (
@@ -57,20 +62,10 @@ func (in *Injector) patch(pod *corev1.Pod, namespace func() *constraints) ([]ope
 	if err != nil {
 		return nil, err
 	}
-	containers, err := in.containers(pod, targets)
+	containers, secrets, err := in.containers(pod, targets)
 	if err != nil {
 		return nil, err
 	}
-	secrets, err := httpsSecrets(pod)
-	if err != nil {
-		return nil, err
-	}
-	clientSecrets, err := secretNames(pod, egressSecrets)
-	if err != nil {
-		return nil, err
-	}
-	proxy := &containers[len(containers)-1]
-	allVolumes := slices.Concat(proxyVolumes, mountCertificates(secrets, proxy), mountClientSecrets(clientSecrets, proxy))
 	annotated, err := parseResourceAnnotations(pod.Annotations)
 	if err != nil {
 		return nil, err
@@ -81,14 +76,17 @@ func (in *Injector) patch(pod *corev1.Pod, namespace func() *constraints) ([]ope
 		ops = append(ops, operation{"add", "/metadata/labels", struct{}{}})
 	}
 	ops = append(ops, operation{"add", "/metadata/uid", injectedUID},
-		setLabel(mesh.ProxyLabel, mesh.ProxyLabelValue), setLabel(capture.Label, in.capture))
+		setLabel(mesh.ProxyLabel, mesh.ProxyLabelValue), setLabel(capture.Label, in.capture),
+		setLabel(ReleaseLabel, labelValue(process.Release())))
 	if ports := directProbes(pod.Annotations); ports != pod.Labels[capture.DirectLabel] {
 		ops = append(ops, setLabel(capture.DirectLabel, ports))
 	}
 	return slices.Concat(ops, excludeFromVelero(pod),
-		mountBarrier("/spec/initContainers", pod.Spec.InitContainers), mountBarrier("/spec/containers", pod.Spec.Containers),
+		unmountBarrier("/spec/initContainers", pod.Spec.InitContainers),
+		unmountBarrier("/spec/containers", pod.Spec.Containers),
 		prepend("/spec/initContainers", pod.Spec.InitContainers, containers, isInjected),
-		prepend("/spec/volumes", pod.Spec.Volumes, allVolumes, isInjectedVolume),
+		prepend("/spec/volumes", pod.Spec.Volumes, slices.Concat(proxyVolumes, secrets),
+			func(v corev1.Volume) bool { return isInjectedVolume(v.Name) }),
 		prepend("/spec/imagePullSecrets", pod.Spec.ImagePullSecrets, in.pullSecrets,
 			func(s corev1.LocalObjectReference) bool { return slices.Contains(in.pullSecrets, s) })), nil
 }
@@ -105,6 +103,16 @@ func directProbes(annotations map[string]string) string {
 		}
 	}
 	return strings.Join(ports, ".")
+}
+
+// labelValue turns a version into a valid label. A build from source may have a long one, with a plus sign.
+func labelValue(version string) string {
+	value := strings.ReplaceAll(strings.TrimPrefix(version, "v"), "+", "_")
+	value = strings.TrimRight(fmt.Sprintf("%.*s", validation.LabelValueMaxLength, value), "-_.")
+	if len(validation.IsValidLabelValue(value)) > 0 {
+		return process.DevelRelease
+	}
+	return value
 }
 
 func setLabel(key, value string) operation {

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/json"
 	"fmt"
+	"math"
 	"net/http"
 	"net/http/httptest"
 	"reflect"
@@ -72,9 +73,9 @@ spec:
 func TestInjection(t *testing.T) {
 	data, _ := admit(probedPod)
 	pod, names := decode(data)
-	if !slices.Equal(names, []string{proxyContainer, "logs"}) ||
+	if !slices.Equal(names, []string{initContainer, proxyContainer, drainContainer, "logs"}) ||
 		pod.Labels[mesh.ProxyLabel] != mesh.ProxyLabelValue || pod.Labels["app"] != "web" ||
-		len(pod.Spec.Volumes) != 4 || len(pod.Spec.ImagePullSecrets) != 2 {
+		len(pod.Spec.Volumes) != 3 || len(pod.Spec.ImagePullSecrets) != 2 {
 		t.Fatal(data)
 	}
 	for _, text := range []string{
@@ -85,14 +86,14 @@ func TestInjection(t *testing.T) {
 			t.Errorf("the pod lacks %s: %s", text, data)
 		}
 	}
-	env := pod.Spec.InitContainers[0].Env[3].Value
+	env := pod.Spec.InitContainers[2].Env[2].Value
 	web := pod.Spec.Containers[0]
 	targets := must(probe.Parse(env))
 	if len(targets) != 4 || strings.Contains(env, "$") || web.LivenessProbe.GRPC != nil {
 		t.Fatal(data)
 	}
 	for get, want := range map[*corev1.HTTPGetAction]probe.Target{
-		pod.Spec.InitContainers[1].StartupProbe.HTTPGet: {Protocol: "tcp", Port: 70},
+		pod.Spec.InitContainers[3].StartupProbe.HTTPGet: {Protocol: "tcp", Port: 70},
 
 		web.StartupProbe.HTTPGet:  {Protocol: "https", Port: 80, Path: "/up?$(X)", Header: http.Header{"Host": {"a"}}},
 		web.LivenessProbe.HTTPGet: {Protocol: "grpc", Port: 90, Service: "web"},
@@ -109,11 +110,11 @@ func TestOnlyLastingPodsProbeTheProxy(t *testing.T) {
 	for policy, want := range map[string]bool{"Always": true, "OnFailure": false, "Never": false} {
 		data, _ := admit("{metadata: {}, spec: {restartPolicy: " + policy + ", containers: [{name: a}]}}")
 		pod, _ := decode(data)
-		if got := pod.Spec.InitContainers[0].ReadinessProbe != nil; got != want {
+		if got := pod.Spec.InitContainers[1].ReadinessProbe != nil; got != want {
 			t.Errorf("with restartPolicy %s, the proxy has a readiness probe: %t", policy, got)
 		}
-		if pod.Spec.InitContainers[0].Lifecycle.PostStart == nil {
-			t.Errorf("with restartPolicy %s, the application does not wait for Envoy", policy)
+		if p := pod.Spec.InitContainers[2].StartupProbe; p == nil || p.FailureThreshold != math.MaxInt32 {
+			t.Errorf("with restartPolicy %s, the application does not wait for Envoy without a limit", policy)
 		}
 	}
 }
@@ -138,8 +139,8 @@ func TestReinvocationAfterAnotherWebhook(t *testing.T) {
 	pod.Spec.InitContainers = append(other.Spec.Containers, pod.Spec.InitContainers...)
 	data, _ = admit(string(must(json.Marshal(pod))))
 	pod, names := decode(data)
-	if !slices.Equal(names, []string{proxyContainer, "vault"}) ||
-		pod.Spec.InitContainers[1].LivenessProbe.HTTPGet == nil {
+	if !slices.Equal(names, []string{initContainer, proxyContainer, drainContainer, "vault"}) ||
+		pod.Spec.InitContainers[3].LivenessProbe.HTTPGet == nil {
 		t.Error(data)
 	}
 }
@@ -222,6 +223,22 @@ func TestProbedPortsThatBypassTheProxyAreLabeled(t *testing.T) {
 		pod, _ := decode(result)
 		if got := pod.Labels["chancery.dev/direct-probes"]; got != want || len(warnings(&pod)) > 0 {
 			t.Errorf("excluding %s: got %q and the warnings %q, want %q", excluded, got, warnings(&pod), want)
+		}
+	}
+}
+
+func TestAPodNamesTheReleaseThatInjectedIt(t *testing.T) {
+	data, _ := admit("{metadata: {labels: {chancery.dev/release: copied}}, spec: {containers: [{name: a}]}}")
+	if pod, _ := decode(data); pod.Labels[ReleaseLabel] != "devel" || len(warnings(&pod)) > 0 {
+		t.Errorf("the labels are %v, with the warnings %q", pod.Labels, warnings(&pod))
+	}
+	long := strings.Repeat("1", 62)
+	for version, want := range map[string]string{
+		"0.10.0": "0.10.0", "v0.10.0": "0.10.0", "v0.10.1-0.20270110-0123abc+dirty": "0.10.1-0.20270110-0123abc_dirty",
+		long + "-rc1": long, "my build": "devel",
+	} {
+		if got := labelValue(version); got != want {
+			t.Errorf("%s: got %q, want %q", version, got, want)
 		}
 	}
 }

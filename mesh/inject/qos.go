@@ -44,7 +44,8 @@ func guaranteed(pod *corev1.Pod) bool {
 }
 
 // setResources gives the injected containers their requests and limits, and keeps what other admission steps changed.
-// In a Guaranteed pod, their requests equal their limits, unless the annotations ask otherwise.
+// In a Guaranteed pod, their requests equal their limits, unless the annotations ask otherwise. The annotations do not
+// apply to chancery-drain.
 func setResources(
 	pod *corev1.Pod, containers []corev1.Container, annotated corev1.ResourceRequirements,
 	namespace func() *constraints,
@@ -56,17 +57,21 @@ func setResources(
 			*c = merge(*changed, *c)
 		} else {
 			if isGuaranteed {
-				setMissing(&c.Resources.Limits, namespace().modestLimits())
+				setMissing(&c.Resources.Limits, namespace().modestLimits(c))
 			}
 			namespace().fit(c)
 		}
-		override(c, annotated)
+		wanted := annotated
+		if c.Name == drainContainer {
+			wanted = corev1.ResourceRequirements{}
+		}
+		override(c, wanted)
 		if !isGuaranteed {
 			continue
 		}
-		setMissing(&c.Resources.Limits, requiredLimits()) // a later webhook may have made the pod Guaranteed
+		setMissing(&c.Resources.Limits, requiredLimits(c)) // a later webhook may have made the pod Guaranteed
 		for _, name := range computeResources {
-			if !burstable(annotated, name) {
+			if !burstable(wanted, name) {
 				set(&c.Resources.Requests, name, c.Resources.Limits[name])
 			}
 		}
@@ -80,16 +85,18 @@ func burstable(annotated corev1.ResourceRequirements, name corev1.ResourceName) 
 }
 
 // requiredLimits returns the limits of a container that must have some.
-func requiredLimits() corev1.ResourceList {
-	return corev1.ResourceList{
-		corev1.ResourceCPU: resource.MustParse("500m"), corev1.ResourceMemory: resource.MustParse("512Mi"),
+func requiredLimits(c *corev1.Container) corev1.ResourceList {
+	cpu, memory := "500m", "512Mi"
+	if c.Name == drainContainer {
+		cpu, memory = "100m", "64Mi"
 	}
+	return corev1.ResourceList{corev1.ResourceCPU: resource.MustParse(cpu), corev1.ResourceMemory: resource.MustParse(memory)}
 }
 
 // modestLimits returns the limits for a container of a Guaranteed pod, which also requests them. A LimitRange's default
 // counts only if it is lower than requiredLimits, because it may reserve whole cores for each sidecar.
-func (c *constraints) modestLimits() corev1.ResourceList {
-	limits := requiredLimits()
+func (c *constraints) modestLimits(container *corev1.Container) corev1.ResourceList {
+	limits := requiredLimits(container)
 	for _, item := range c.containerRanges() {
 		for name, q := range item.Default {
 			lower(limits, name, q)
@@ -98,19 +105,22 @@ func (c *constraints) modestLimits() corev1.ResourceList {
 	return limits
 }
 
-// proxyShare returns the proxy's request and limit, in thousandths. As in the API server, a missing request is the
-// limit. A missing limit counts as the request. chancery-init needs no more than the proxy, and exits before it starts.
+// proxyShare returns the sums of the two sidecars' requests and limits, in thousandths. As in the API server, a missing
+// request is the limit. A missing limit counts as the request. chancery-init needs no more than the proxy, and exits
+// before it starts.
 func proxyShare(containers []corev1.Container, name corev1.ResourceName) (request, limit int64) {
-	i := slices.IndexFunc(containers, func(c corev1.Container) bool { return c.Name == proxyContainer })
-	if i < 0 {
-		return 0, 0
+	for _, c := range containers {
+		if c.Name != proxyContainer && c.Name != drainContainer {
+			continue
+		}
+		requested, ok := c.Resources.Requests[name]
+		if !ok {
+			requested = c.Resources.Limits[name]
+		}
+		request += milli(requested)
+		limit += max(milli(requested), milli(c.Resources.Limits[name]))
 	}
-	r := containers[i].Resources
-	requested, ok := r.Requests[name]
-	if !ok {
-		requested = r.Limits[name]
-	}
-	return milli(requested), max(milli(requested), milli(r.Limits[name]))
+	return request, limit
 }
 
 // raisePodResources adds the proxy's share to pod-level resources, so that the application keeps its own. A proxy

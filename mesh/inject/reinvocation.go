@@ -51,7 +51,7 @@ func merge(changed, own corev1.Container) corev1.Container {
 	}
 	for _, m := range changed.VolumeMounts {
 		taken := func(o corev1.VolumeMount) bool { return o.MountPath == m.MountPath }
-		if m.MountPath != tokenDir && !slices.ContainsFunc(own.VolumeMounts, taken) {
+		if m.MountPath != tokenDir && !isInjectedVolume(m.Name) && !slices.ContainsFunc(own.VolumeMounts, taken) {
 			c.VolumeMounts = append(c.VolumeMounts, m)
 		}
 	}

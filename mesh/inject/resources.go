@@ -75,6 +75,18 @@ func override(c *corev1.Container, annotated corev1.ResourceRequirements) {
 	}
 }
 
+// shrinkHelper lowers the resources of chancery-drain to what it needs, because quotas count them. It leaves other
+// containers alone.
+func shrinkHelper(c *corev1.Container) {
+	if c.Name == drainContainer {
+		lower(c.Resources.Requests, corev1.ResourceCPU, resource.MustParse("5m"))
+		lower(c.Resources.Requests, corev1.ResourceMemory, resource.MustParse("16Mi"))
+		for name, most := range requiredLimits(c) {
+			lower(c.Resources.Limits, name, most)
+		}
+	}
+}
+
 // less compares approximately, because an exact comparison expands any exponent.
 func less(a, b resource.Quantity) bool { return a.AsApproximateFloat64() < b.AsApproximateFloat64() }
 

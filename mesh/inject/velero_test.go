@@ -7,7 +7,7 @@ import (
 
 func TestVeleroSkipsTheDriversVolumes(t *testing.T) {
 	const (
-		injected = "chancery-proxy-socket,chancery-proxy-program," + barrierVolume
+		injected = "chancery-proxy-socket,chancery-proxy-bootstrap"
 		own      = "{name: tls, csi: {driver: csi.chancery.dev}}, {name: data, csi: {driver: other}}, {name: cache}"
 	)
 	for _, c := range []struct {
@@ -22,7 +22,7 @@ func TestVeleroSkipsTheDriversVolumes(t *testing.T) {
 			map[string]string{veleroExcludes: "cache, tls," + injected + ",tls"},
 		},
 		{
-			"{" + veleroIncludes + `: "tls,data,` + barrierVolume + `"}`, own,
+			"{" + veleroIncludes + `: "tls,data,` + bootstrapVolume + `"}`, own,
 			map[string]string{veleroIncludes: "data", veleroExcludes: injected + ",tls"},
 		},
 	} {

@@ -8,37 +8,29 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/chancery-project/chancery/kube/volumes"
-	"github.com/chancery-project/chancery/mesh/inject/barrier"
 )
 
 // Names of the injected volumes.
 const (
-	socketVolume  = "chancery-proxy-socket"
-	programVolume = "chancery-proxy-program"
-	barrierVolume = volumes.Barrier
+	socketVolume    = "chancery-proxy-socket"
+	bootstrapVolume = "chancery-proxy-bootstrap"
 )
 
 const (
 	socketDir     = "/run/chancery"
-	programDir    = "/opt/chancery"
-	program       = programDir + "/chancery"
 	bootstrapDir  = "/etc/chancery-proxy"
 	bootstrapFile = bootstrapDir + "/bootstrap.json"
 )
 
 var (
-	socket       = csiVolume(socketVolume, true, nil)
+	socket = csiVolume(socketVolume, true, nil)
+	// The bootstrap is not in an emptyDir, for which `kubectl drain` would need a flag.
 	proxyVolumes = []corev1.Volume{
-		socket, csiVolume(programVolume, true, map[string]string{volumes.Files: volumes.ProxyProgram}),
-		csiVolume(barrierVolume, false, map[string]string{volumes.Files: volumes.ProxyState}),
+		socket, csiVolume(bootstrapVolume, false, map[string]string{volumes.Files: volumes.ProxyState}),
 	}
 
-	socketMount = corev1.VolumeMount{Name: socketVolume, MountPath: socketDir, ReadOnly: true}
-	// Each container has a writable /dev of its own, where the kubelet also mounts the termination log. A mount point
-	// elsewhere could lie in a read-only volume.
-	barrierMount = corev1.VolumeMount{
-		Name: barrierVolume, MountPath: "/dev/chancery-proxy-ready", SubPath: barrier.SubPath, ReadOnly: true,
-	}
+	socketMount    = corev1.VolumeMount{Name: socketVolume, MountPath: socketDir, ReadOnly: true}
+	bootstrapMount = corev1.VolumeMount{Name: bootstrapVolume, MountPath: bootstrapDir}
 )
 
 func csiVolume(name string, readOnly bool, attributes map[string]string) corev1.Volume {
@@ -47,26 +39,18 @@ func csiVolume(name string, readOnly bool, attributes map[string]string) corev1.
 	}}
 }
 
-func isInjectedVolume(v corev1.Volume) bool {
-	return slices.Contains([]string{socketVolume, programVolume, barrierVolume, bootstrapVolume}, v.Name) ||
-		strings.HasPrefix(v.Name, httpsVolume)
+// isInjectedVolume reports whether injection adds a volume of this name. That includes the two of release 0.9.0,
+// because a new pod may be a copy of any running pod.
+func isInjectedVolume(name string) bool {
+	return slices.Contains([]string{socketVolume, bootstrapVolume, "chancery-proxy-program", volumes.Barrier}, name) ||
+		strings.HasPrefix(name, httpsVolume)
 }
 
-// mountBarrier adds barrierMount to each of the pod's own containers in a list, given by its JSON pointer. The kubelet cannot
-// start them until the proxy has opened the barrier; see package barrier.
-func mountBarrier(list string, containers []corev1.Container) (ops []operation) {
+// unmountBarrier removes the barrier of release 0.9.0 from the containers in a list, given by its JSON pointer.
+func unmountBarrier(list string, containers []corev1.Container) (ops []operation) {
+	isBarrier := func(m corev1.VolumeMount) bool { return m.Name == volumes.Barrier }
 	for i, c := range containers {
-		path := fmt.Sprintf("%s/%d/volumeMounts", list, i)
-		j := slices.IndexFunc(c.VolumeMounts, func(m corev1.VolumeMount) bool { return m.MountPath == barrierMount.MountPath })
-		switch {
-		case isInjected(c): // the proxy must start first
-		case j >= 0:
-			ops = append(ops, operation{"replace", fmt.Sprint(path, "/", j), barrierMount})
-		case len(c.VolumeMounts) > 0:
-			ops = append(ops, operation{"add", path + "/-", barrierMount})
-		default:
-			ops = append(ops, operation{"add", path, []corev1.VolumeMount{barrierMount}})
-		}
+		ops = append(ops, prepend(fmt.Sprintf("%s/%d/volumeMounts", list, i), c.VolumeMounts, nil, isBarrier)...)
 	}
 	return ops
 }

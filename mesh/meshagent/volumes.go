@@ -16,7 +16,7 @@ import (
 // ownProgram is this process's executable.
 var ownProgram = "/proc/self/exe"
 
-// Volumes is the mesh's extension of the CSI driver. It supplies the two volumes of an injected proxy.
+// Volumes is the mesh's extension of the CSI driver. It supplies the volumes of an injected proxy.
 func Volumes() []csi.VolumeKind {
 	return []csi.VolumeKind{
 		{Files: volumes.ProxyProgram, Publish: programCopies{}.publish},
@@ -27,7 +27,7 @@ func Volumes() []csi.VolumeKind {
 // programCopies holds the paths of the copies that a driver has made of this program.
 type programCopies map[string]bool
 
-// publish mounts a directory with this program, which runs Envoy in an injected pod's stock image.
+// publish mounts a directory with this program, which runs Envoy in a pod that release 0.9.0 injected.
 //
 // A pod keeps its release until the node reboots. The pods of a release share one copy through hard links, and with it
 // their memory.
@@ -74,7 +74,7 @@ func copyProgram(path string) error {
 	return cmp.Or(err, to.Close())
 }
 
-// publishProxyState mounts a tmpfs for an injected proxy's bootstrap and barrier.
+// publishProxyState mounts a tmpfs for an injected proxy's bootstrap. Only the pods of release 0.9.0 use its barrier.
 func publishProxyState(target csi.Target) error {
 	if !isMounted(target) {
 		if err := target.MountTmpfs("proxy", capture.ProxyUID); err != nil {

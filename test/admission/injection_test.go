@@ -96,12 +96,12 @@ func (k *webhookCluster) testInjection(t *testing.T) {
 			if err != nil {
 				return err
 			}
-			if len(got.Spec.InitContainers) != 1 {
+			if len(got.Spec.InitContainers) != 3 {
 				return errors.New("it has no proxy")
 			}
-			proxy := got.Spec.InitContainers[0]
+			proxy := got.Spec.InitContainers[1]
 			if l := proxy.Resources.Limits; fmt.Sprint(l.Cpu(), " ", l.Memory()) != want ||
-				proxy.Image != "mirror/envoy:1" || len(proxy.VolumeMounts) != 3 {
+				proxy.Image != "mirror/envoy:1" || len(proxy.VolumeMounts) != 2 {
 				return fmt.Errorf("the proxy is %v", &proxy)
 			}
 			return nil
@@ -113,7 +113,7 @@ func (k *webhookCluster) testInjection(t *testing.T) {
 	pod.Spec.InitContainers = []corev1.Container{{Name: "chancery-proxy", Image: "own"}}
 	got, err := core.Pods("quota").Create(t.Context(), &pod, metav1.CreateOptions{})
 	check(t, err)
-	if image := got.Spec.InitContainers[0].Image; image != "mirror/envoy:1" || got.UID == pod.UID {
+	if image := got.Spec.InitContainers[1].Image; image != "mirror/envoy:1" || got.UID == pod.UID {
 		t.Errorf("the pod has UID %s and the proxy image %s", got.UID, image)
 	}
 	apply := func() (*corev1.Pod, error) {
@@ -127,13 +127,41 @@ func (k *webhookCluster) testInjection(t *testing.T) {
 	pod.UID = ""
 	got, err = apply()
 	check(t, err)
-	if image := got.Spec.InitContainers[0].Image; image != "mirror/envoy:1" || len(got.UID) != 36 {
+	if image := got.Spec.InitContainers[1].Image; image != "mirror/envoy:1" || len(got.UID) != 36 {
 		t.Errorf("after server-side apply, the pod has UID %s and the proxy image %s", got.UID, image)
 	}
 
 	pod.Annotations = map[string]string{"chancery.dev/proxy-cpu": "1"}
 	pod.Name = "annotated"
 	k.awaitWarning(t, "/api/v1/namespaces/quota/pods", pod, `"chancery.dev/proxy-cpu" is unknown`)
+	k.testCopies(t, got)
+}
+
+// testCopies creates an injected pod again without its labels, as `kubectl debug --copy-to` does, in a namespace that
+// has not opted in.
+func (k *webhookCluster) testCopies(t *testing.T, injected *corev1.Pod) {
+	k.Create(t, `{apiVersion: v1, kind: Namespace, metadata: {name: copies}}
+---
+{apiVersion: v1, kind: ServiceAccount, metadata: {name: default, namespace: copies}}`)
+	for _, c := range []struct {
+		name     string
+		labels   map[string]string
+		init     []corev1.Container
+		captured bool
+	}{
+		{"copy", nil, injected.Spec.InitContainers, true},
+		{"opted-out", map[string]string{"chancery.dev/inject": "disabled"}, injected.Spec.InitContainers, false},
+		{"other-init-container", nil, []corev1.Container{{Name: "setup", Image: "a"}}, false},
+		{"plain", map[string]string{"app": "a"}, nil, false},
+	} {
+		pod := &corev1.Pod{Name: c.name, Labels: c.labels, Spec: injected.Spec}
+		pod.Spec.InitContainers = c.init
+		got, err := k.Client.CoreV1().Pods("copies").Create(t.Context(), pod, metav1.CreateOptions{DryRun: []string{"All"}})
+		check(t, err)
+		if (got.Labels["chancery.dev/capture"] != "") != c.captured || len(got.Spec.InitContainers) != len(c.init) {
+			t.Errorf("%s has the labels %v and %d init containers", c.name, got.Labels, len(got.Spec.InitContainers))
+		}
+	}
 }
 
 // testInjectionWarnings needs no server.

@@ -172,7 +172,7 @@ mesh:
     # The least that each proxy logs: all, or exceptions for only refusals, failures, plaintext and audits
     # (docs/traffic/proxy.md#access-logs).
     accessLog: all
-    # The proxy's requests, and the limits of each injected container.
+    # Of chancery-proxy and chancery-init. chancery-drain gets less (docs/traffic/injection.md#resources).
     resources:
       requests: {cpu: 50m, memory: 64Mi}
       limits: {memory: 512Mi}

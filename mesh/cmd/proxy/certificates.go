@@ -19,6 +19,7 @@ import (
 	"github.com/chancery-project/chancery/admin/cli"
 	"github.com/chancery-project/chancery/internal/durable"
 	"github.com/chancery-project/chancery/mesh/ads"
+	"github.com/chancery-project/chancery/mesh/capture"
 	"github.com/chancery-project/chancery/policy/gateway"
 )
 
@@ -69,6 +70,12 @@ func writeCertificateSource(path, dir string, stderr io.Writer) error {
 	if err = cmp.Or(err, os.MkdirAll(filepath.Dir(path), 0o755)); err != nil {
 		return err
 	}
+	// An init container that installs its own rules is root, with the group of the sidecar that replaces this file.
+	if os.Getuid() == 0 && os.Getgid() == capture.ProxyUID {
+		if err := os.Chmod(filepath.Dir(path), 0o775); err != nil {
+			return err
+		}
+	}
 	return durable.Replace(path, text, 0o644) // a running Envoy notices only a rename
 }
 
@@ -76,6 +83,12 @@ func writeCertificateSource(path, dir string, stderr io.Writer) error {
 type certificateCheck struct {
 	socket, bootstrap string
 	dirs              []string
+}
+
+func (c *certificateCheck) addFlags(f *pflag.FlagSet, defaultSocket string) {
+	f.StringVar(&c.socket, "socket", defaultSocket, "the agent's socket, for reporting on the certificates")
+	f.StringVar(&c.bootstrap, "bootstrap", "", "the proxy's bootstrap file")
+	addCertificateFlag(f, &c.dirs)
 }
 
 // run watches the certificates until ctx is canceled, and returns at once if there are none. mode is that of the files
@@ -121,10 +134,7 @@ func certificatesCommand(defaultSocket string) *cobra.Command {
 			return nil
 		},
 	}
-	f := cmd.Flags()
-	f.StringVar(&c.socket, "socket", defaultSocket, "the agent's socket, for reporting on the certificates")
-	f.StringVar(&c.bootstrap, "bootstrap", "", "the proxy's bootstrap file")
-	addCertificateFlag(f, &c.dirs)
+	c.addFlags(cmd.Flags(), defaultSocket)
 	logs.Add(cmd)
 	return cmd
 }

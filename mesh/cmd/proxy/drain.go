@@ -3,21 +3,21 @@ package proxy
 import (
 	"cmp"
 	"context"
+	"errors"
+	"fmt"
 	"net/http"
 	"net/netip"
 	"os"
-	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/chancery-project/chancery/admin/cli"
 	"github.com/chancery-project/chancery/mesh/capture"
-	"github.com/chancery-project/chancery/mesh/inject/barrier"
 	"github.com/chancery-project/chancery/mesh/inject/drain"
+	"github.com/chancery-project/chancery/mesh/inject/probe"
 )
 
-// hookTimeout is short, because the kubelet cannot delete a pod while its postStart hook runs.
-const hookTimeout = 30 * time.Second
+var readyURL = fmt.Sprintf("http://127.0.0.1:%d/healthz/ready", capture.ReadyPort)
 
 // sidecar is what runs beside a pod's Envoy.
 type sidecar struct {
@@ -32,52 +32,76 @@ func newSidecar() *sidecar {
 	}}
 }
 
-func drainCommand() *cobra.Command {
-	var start, wait bool
+func drainCommand(defaultSocket string) *cobra.Command {
+	var start, ready, wait bool
 	var logs cli.LogFlags
 	s := newSidecar()
 	cmd := &cobra.Command{
 		Use: "drain", Short: "Keep a pod's proxy running until its data is delivered", Args: cli.NoArgs,
-		Long: "Keep a pod's proxy running until its data is delivered. This runs beside a waypoint's Envoy.\n" +
-			"It waits for SIGTERM, and exits once the peers have received all that the application sent.",
+		Long: "Keep a pod's proxy running until its data is delivered. This runs beside the Envoy of an injected pod\n" +
+			"or a waypoint. It waits for SIGTERM, and exits once the peers have received all that the application sent.\n" +
+			"Meanwhile it runs the pod's probes, and at a gateway it does the work of `proxy certificates`.",
 		RunE: func(cmd *cobra.Command, _ []string) (err error) {
 			s.Logger, err = logs.Logger(cmd.ErrOrStderr())
 			switch {
 			case err != nil:
 				return err
+			case ready:
+				return s.probeStartup(cmd.Context())
 			case wait:
 				return awaitBarrier(cmd.Context(), s.Dir)
-			case start && barrier.Closed(s.Dir): // Envoy serves nothing yet
-				return nil
 			case start:
 				return s.Start(cmd.Context())
 			}
-			if err := s.Reset(); err != nil {
-				return err
-			}
-			return s.drain(cmd.Context(), context.WithoutCancel(cmd.Context()))
+			return s.serve(cmd.Context())
 		},
 	}
-	cmd.Flags().BoolVar(&start, "start", false, "only start to drain inbound HTTP connections, as a preStop hook")
-	cmd.Flags().BoolVar(&wait, "wait", false, "only wait until the pod's containers may start, as a postStart hook")
-	cmd.Flags().StringVar(&s.Dir, "dir", "/etc/chancery-proxy", "the directory that is shared with the proxy")
-	cmd.Flags().String("bootstrap", "", "has no effect")
+	f := cmd.Flags()
+	f.BoolVar(&start, "start", false, "only start to drain inbound HTTP connections, as a preStop hook")
+	f.BoolVar(&ready, "ready", false, "only wait until the proxy is ready, as a startup probe")
+	f.BoolVar(&wait, "wait", false, "only wait for the barrier of a pod that release 0.9.0 injected, as a postStart hook")
+	f.StringVar(&s.Dir, "dir", "/etc/chancery-proxy", "the directory that is shared with the proxy")
+	s.certificates.addFlags(f, defaultSocket)
 	logs.Add(cmd)
 	return cmd
 }
 
-// awaitBarrier is the postStart hook. It waits until the barrier opens, which holds the pod's own containers back until the
-// proxy is ready. That spares the kubelet a failed attempt to start them, which it would repeat only after about 12
-// seconds. awaitBarrier succeeds after hookTimeout too, because a failed hook would restart the proxy with a growing
-// backoff.
-func awaitBarrier(ctx context.Context, dir string) error {
-	if err := barrier.CloseAbandoned(dir); err != nil {
+// probeStartup is the startup probe, which holds the pod's own containers back. The kubelet shows its error in an Event.
+func (s *sidecar) probeStartup(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, drain.ReadyTimeout)
+	defer cancel()
+	if s.AwaitReady(ctx, readyURL) != nil {
+		return errors.New("the proxy is not ready yet; run `chancery why NAMESPACE/POD`")
+	}
+	return nil
+}
+
+// serve is the life of the container chancery-drain.
+func (s *sidecar) serve(ctx context.Context) error {
+	running, fail := context.WithCancelCause(context.WithoutCancel(ctx))
+	defer fail(nil)
+	if err := cmp.Or(s.Reset(), s.startHelpers(running, fail)); err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, hookTimeout)
-	defer cancel()
-	barrier.Await(ctx, dir)
-	return nil
+	serving, terminate := context.WithCancel(running)
+	defer terminate()
+	defer context.AfterFunc(ctx, terminate)()
+	s.Revive(serving)
+	return s.drain(serving, running)
+}
+
+// startHelpers runs the pod's probes and checks its certificates until ctx ends.
+func (s *sidecar) startHelpers(ctx context.Context, fail func(error)) error {
+	go s.certificates.run(ctx, 0o644, s.Logger) // the volume is private
+	podIP := os.Getenv(probe.AddressEnv)
+	if podIP == "" {
+		return nil
+	}
+	serve, err := listenForProbes(podIP, s.Logger)
+	if err == nil {
+		go func() { fail(serve(ctx)) }()
+	}
+	return err
 }
 
 // drain watches the pod until serving is canceled, as by SIGTERM, and then waits until the proxy has delivered its

@@ -13,5 +13,5 @@ func Command(defaultSocket string) *cobra.Command {
 		Use: "proxy", Short: "Run Envoy as a sidecar with automatic mTLS",
 		Long: "The agent configures a stock Envoy over ADS. docs/traffic/proxy.md describes what the proxy does.",
 	}, bootstrapCommand(defaultSocket), plaintextCommand(), captureCommand(defaultSocket),
-		runCommand(defaultSocket), drainCommand(), certificatesCommand(defaultSocket), waypointCommand())
+		runCommand(defaultSocket), drainCommand(defaultSocket), certificatesCommand(defaultSocket), waypointCommand())
 }

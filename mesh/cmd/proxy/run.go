@@ -9,22 +9,28 @@ import (
 	"os/exec"
 	"path/filepath"
 	"syscall"
+	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/chancery-project/chancery/admin/cli"
 	"github.com/chancery-project/chancery/mesh/capture"
 	"github.com/chancery-project/chancery/mesh/inject/barrier"
-	"github.com/chancery-project/chancery/mesh/inject/probe"
 )
+
+// This file serves the pods that release 0.9.0 injected, whose one container runs the program of the node's CSI driver.
+// They get this release's program if they start on an upgraded node, as after a reboot.
+
+// hookTimeout is short, because the kubelet cannot delete a pod while its postStart hook runs.
+const hookTimeout = 30 * time.Second
 
 func runCommand(defaultSocket string) *cobra.Command {
 	f := newCaptureFlags(defaultSocket)
 	var logs cli.LogFlags
 	cmd := &cobra.Command{
-		Use: "run -- ENVOY [ARG...]", Short: "Run an injected pod's proxy", Args: cobra.ArbitraryArgs,
-		Long: "Run an injected pod's proxy. This does the work of `proxy capture`, starts Envoy, and lets the pod's\n" +
-			"own containers start once Envoy is ready. It then does the work of `proxy drain`, and stops Envoy.",
+		Use: "run -- ENVOY [ARG...]", Short: "Run the proxy of a pod that release 0.9.0 injected", Args: cobra.ArbitraryArgs,
+		Long: "Run the proxy of a pod that release 0.9.0 injected. This does the work of `proxy capture`, starts Envoy,\n" +
+			"and lets the pod's own containers start once Envoy is ready. It then does the work of `proxy drain`.",
 		RunE: func(cmd *cobra.Command, envoy []string) error {
 			logger, err := logs.Logger(cmd.ErrOrStderr())
 			if err != nil {
@@ -87,7 +93,7 @@ func (s *sidecar) run(ctx context.Context, f *captureFlags, command []string, st
 	serving, terminate := context.WithCancel(running)
 	defer terminate()
 	defer context.AfterFunc(ctx, terminate)()
-	if s.AwaitReady(serving, fmt.Sprintf("http://127.0.0.1:%d/healthz/ready", capture.ReadyPort)) != nil {
+	if s.AwaitReady(serving, readyURL) != nil {
 		return context.Cause(serving)
 	}
 	if err := g.Open(); err != nil {
@@ -98,18 +104,18 @@ func (s *sidecar) run(ctx context.Context, f *captureFlags, command []string, st
 	return s.drain(serving, running)
 }
 
-// startHelpers runs the pod's probes and checks its certificates until ctx ends.
-func (s *sidecar) startHelpers(ctx context.Context, fail func(error)) error {
-	go s.certificates.run(ctx, 0o644, s.Logger) // the volume is private
-	podIP := os.Getenv(probe.AddressEnv)
-	if podIP == "" {
-		return nil
+// awaitBarrier is the postStart hook. It waits until the barrier opens, which holds the pod's own containers back until the
+// proxy is ready. That spares the kubelet a failed attempt to start them, which it would repeat only after about 12
+// seconds. awaitBarrier succeeds after hookTimeout too, because a failed hook would restart the proxy with a growing
+// backoff.
+func awaitBarrier(ctx context.Context, dir string) error {
+	if err := barrier.CloseAbandoned(dir); err != nil {
+		return err
 	}
-	serve, err := listenForProbes(podIP, s.Logger)
-	if err == nil {
-		go func() { fail(serve(ctx)) }()
-	}
-	return err
+	ctx, cancel := context.WithTimeout(ctx, hookTimeout)
+	defer cancel()
+	barrier.Await(ctx, dir)
+	return nil
 }
 
 // startEnvoy starts a command, and calls exited when it exits. stop sends it SIGTERM, and returns once it has exited.

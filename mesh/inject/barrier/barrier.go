@@ -1,4 +1,5 @@
-// Package barrier holds an injected pod's own containers back until its traffic is captured and its proxy is ready.
+// Package barrier serves the pods that release 0.9.0 injected. It holds their own containers back until the traffic is
+// captured and the proxy is ready.
 //
 // Each of those containers mounts SubPath of a volume that the proxy can write. While the barrier is closed, that path is
 // a symbolic link to itself. The kubelet can neither resolve nor create it, so it does not create the container, and

@@ -36,10 +36,3 @@ func TestOnlyARunningProxyKeepsTheGateOpen(t *testing.T) {
 	expect("a killed proxy's successor starts", err, false)
 	expect("it exits", g.Release(), false)
 }
-
-// A waypoint's directory has no barrier, and its drain must still start.
-func TestAMissingGateIsNotClosed(t *testing.T) {
-	if Closed(t.TempDir()) {
-		t.Error("it is closed")
-	}
-}

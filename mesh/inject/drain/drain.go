@@ -1,6 +1,6 @@
-// Package drain shuts an injected pod's proxy down without losing requests. Envoy exits at once on SIGTERM, so it runs
-// as a child of Chancery's program. The kubelet calls that sidecar's preStop hook when termination starts, and signals
-// it when the application has exited. The program signals Envoy only after the drain.
+// Package drain shuts an injected pod's proxy down without losing requests. Envoy exits at once on SIGTERM, so another
+// sidecar follows it. The kubelet calls that sidecar's preStop hook when termination starts, and signals it when the
+// application has exited. It signals Envoy only after that sidecar has exited.
 package drain
 
 import (
@@ -75,6 +75,15 @@ func (p *Proxy) Start(ctx context.Context) error {
 
 // Reset undoes what Start left in Dir, which survives when the kubelet restarts a container.
 func (p *Proxy) Reset() error { return p.setPressure("0") }
+
+// Revive makes Envoy exit if an earlier sidecar has closed its listeners, so that the kubelet restarts it. That happens
+// if only the sidecar is stopped, as for a change of its image. Envoy cannot open them again.
+func (p *Proxy) Revive(ctx context.Context) {
+	if stopped, _ := p.admin(ctx, http.MethodGet, "/stats?usedonly&filter=^listener_manager.listener_stopped$"); stopped != "" {
+		_, err := p.admin(ctx, http.MethodPost, "/quitquitquit")
+		p.Logger.Warn("restarting the proxy, which was drained although the pod keeps running", "error", err)
+	}
+}
 
 // setPressure writes the load that Envoy's overload manager reads: "1" while draining, otherwise "0".
 func (p *Proxy) setPressure(value string) error {

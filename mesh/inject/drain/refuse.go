@@ -14,7 +14,7 @@ import (
 
 const followInterval = 200 * time.Millisecond
 
-// sidecarPorts are those on which the injected container listens.
+// sidecarPorts are those on which the injected containers listen.
 var sidecarPorts = []uint64{capture.AdminPort, capture.OutboundPort, capture.InboundPort, capture.ReadyPort, probe.Port}
 
 // Watch runs until ctx ends. After Start, it makes the proxy refuse new inbound connections as soon as the application

@@ -8,6 +8,9 @@ import (
 	"github.com/chancery-project/chancery/internal/clock"
 )
 
+// ReadyTimeout is how long one attempt of the startup probe waits for Envoy.
+const ReadyTimeout = time.Minute
+
 const (
 	readyInterval = 10 * time.Millisecond
 	// An Envoy that takes longer than slowStart is asked less often, and the log says why the pod waits.

@@ -20,7 +20,7 @@ metadata:
   # AKS would otherwise edit namespaceSelector, and the next upgrade would conflict with it.
   annotations: {admissions.enforcer/disabled: "true"}
 webhooks:
-{{- /* The API server evaluates the selectors itself, so other pods never depend on the webhook. */}}
+{{- /* The API server evaluates the selectors and conditions itself, so other pods never depend on the webhook. */}}
 {{- range $scope := list "namespace" "pod" }}
 - name: {{ $scope }}.inject.chancery.dev
   admissionReviewVersions: [v1]
@@ -50,10 +50,16 @@ webhooks:
     {{- if eq $scope "namespace" }}
     - {key: chancery.dev/inject, operator: DoesNotExist}
     {{- else }}
-    - {key: chancery.dev/inject, operator: Exists}
     - {key: chancery.dev/inject, operator: NotIn, values: [disabled]}
     {{- end }}
   matchConditions:
   - {name: own-network, expression: "!has(object.spec.hostNetwork) || !object.spec.hostNetwork"}
+  {{- if eq $scope "pod" }}
+  - name: labeled-or-copied # `kubectl debug --copy-to` keeps a pod's proxy, but not the labels that the proxy needs
+    expression: >-
+      object.metadata.?labels[?'chancery.dev/inject'].hasValue() ||
+      !object.metadata.?labels[?'chancery.dev/capture'].hasValue() &&
+      object.spec.?initContainers.orValue([]).exists(c, c.?name.orValue('') == 'chancery-proxy')
+  {{- end }}
 {{- end }}
 {{- end }}

@@ -1,23 +1,24 @@
 // Package inject is the mutating admission webhook that adds a proxy and traffic capture to pods.
 //
-// # One container
+// # Three containers
 //
-// The kubelet takes about a second for each container that must precede the application, and another for a startup
-// probe. So a pod gets only the sidecar chancery-proxy, and package barrier holds its own containers back. A postStart hook
-// alone would not: a kubelet that restarts during the hook takes the sidecar for started (Kubernetes issue 122803).
-// TestCluster/start shows that on a real kubelet, and TestCost measures a pod's start.
+// Every program runs from an image. A program on a volume would lie on the kubelet's disk, where Bottlerocket's SELinux
+// policy allows no entry point, and which may be mounted noexec. So a stock Envoy needs a container of Chancery's on
+// each side, and all three precede the pod's own:
 //
-// The container has a stock Envoy image, and runs `chancery proxy run` as user 1337. That program comes from the node's
-// CSI driver, so an agent that does not know the volume keeps the pod waiting, with the Event `FailedMount`. If you
-// build Chancery's image with cgo, as for PKCS#11, the Envoy image needs a C library that fits it.
+//   - chancery-init has the traffic captured, and then writes Envoy's bootstrap. The kubelet runs it again in each new
+//     sandbox, and starts nothing else until it has succeeded. It waits for the agent without a limit.
+//   - chancery-proxy is Envoy. The pod's probes do not pass through it, so its crash restarts no application.
+//   - chancery-drain runs the probes and checks a gateway's certificates. It follows Envoy, so that the kubelet stops it
+//     first, and it exits only after the drain. Its startup probe holds the pod's own containers back until Envoy has
+//     its configuration.
 //
-// The program has the traffic captured, writes Envoy's bootstrap, starts Envoy, and opens the barrier once Envoy has its
-// configuration. It then runs the pod's probes, checks a gateway's certificates, and finally drains the proxy. It exits
-// if Envoy does. Until the kubelet has restarted the container, the pod's probes fail, and so do its connections.
+// The kubelet takes about a second for each container, and another for the startup probe. A postStart hook would save
+// that last second. But it blocks the pod's deletion, can end a long wait only with an error or by giving up, and is
+// skipped by a kubelet that restarts (Kubernetes issue 122803). TestCost measures a pod's start.
 //
-// The hook waits for the barrier for at most 30 seconds, and deleting the pod also waits for that. Afterwards, the kubelet
-// tries the pod's own containers about every 12 seconds. Its Event says "failed to prepare subPath for volumeMount
-// chancery-proxy-ready". An ephemeral container is not held back, because it cannot mount a subPath.
+// An ephemeral container is not held back. All three containers run as user 1337. The pods that release 0.9.0 injected
+// have one container instead, which `chancery proxy run` and package barrier still serve.
 //
 // Once Envoy is ready, it stops logging warnings about its configuration. `chancery why` and the agent's log show what
 // it rejects.
@@ -26,9 +27,12 @@
 // change its position, command, user or privileges, Chancery's webhook changes them back. It also removes the service
 // account's token from that container.
 //
-// The program tests the capture rules with a connection, for which the addresses 127.150.0.6 and ::6 are reserved. The
+// chancery-init tests the capture rules with a connection, for which the addresses 127.150.0.6 and ::6 are reserved. The
 // test fails in a sandbox such as gVisor or Kata, which has its own network stack. The value `mesh.injection.capture`
 // affects only new pods, and each pod's label `chancery.dev/capture` shows which method it uses.
+//
+// The agent captures only a pod with that label, because the rules could divert traffic around another mesh's proxy.
+// A copy from `kubectl debug` keeps the containers but loses the labels, so the chart sends it to the webhook again.
 //
 // On OpenShift, the fixed UID needs the SCC `nonroot-v2`. That SCC assigns no UID to the application, so its image or
 // `runAsUser` must name one.
@@ -37,20 +41,21 @@
 //
 // The value `mesh.injection.resources` sets the proxy's default requests and limits. The webhook adjusts them to fit the
 // namespace's LimitRanges for containers. If a ResourceQuota requires a CPU limit and nothing else sets one, the proxy
-// gets 500m.
+// gets 500m, and chancery-drain 100m. That sidecar ignores the annotations, and exceeds 100m and 64Mi only for a
+// LimitRange's minimum.
 //
 // If a pod has the QoS class Guaranteed, the webhook keeps that class by setting the proxy's requests to its limits. By
-// default, that reserves 500m and 512Mi. To change these amounts, set the `-limit` annotations. A `-request` annotation
-// below its `-limit` annotation makes the pod Burstable.
+// default, that reserves 600m and 576Mi. To change the proxy's part, set the `-limit` annotations. A `-request`
+// annotation below its `-limit` annotation makes the pod Burstable.
 //
 // # Probes
 //
 // The kubelet has no certificate, so a STRICT port would refuse its probes. The webhook therefore redirects HTTP, TCP
-// and gRPC probes, and HTTP lifecycle hooks, to port 15020 of the proxy's container. That port is not captured, so
+// and gRPC probes, and HTTP lifecycle hooks, to port 15020 of chancery-drain. That port is not captured, so
 // probes pass under any policy.
 //
 // Each probe gets a random path on that port. The container runs the original probe inside the pod, from 127.0.0.6 or
-// ::6, and answers only 200 or 503. If a probe fails, the proxy's log says why. The webhook does not change probes that
+// ::6, and answers only 200 or 503. If a probe fails, its log says why. The webhook does not change probes that
 // set `host`. A bare Pod's probes therefore differ from its manifest, and Kubernetes refuses a second `kubectl apply`.
 //
 // # Excluded traffic

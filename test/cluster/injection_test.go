@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/test/process"
+	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
 const (
@@ -81,6 +82,13 @@ func testCaptureByPod(n *node) {
 		kubectl -n demo rollout status deployment/client`)
 	n.await("grep -c \"$(kubectl -n demo get pod -l app=client,chancery.dev/capture=pod -o jsonpath={..metadata.name})"+
 		" .*403\" /results/requests | sed 's/^[1-9].*/denied/'", "denied")
+
+	// Root writes the first source of a gateway's certificate, and the proxy's user must be able to replace it.
+	ca := pkitest.New(n.T, "edge", nil)
+	n.sh(fmt.Sprintf(`kubectl -n demo create secret generic edge --from-literal 'tls.crt=%s' --from-literal 'tls.key=%s'
+		kubectl -n demo run edge --image images.test/app:1 -l chancery.dev/https-ports=8080 \
+			--annotations chancery.dev/https-secrets=edge -- serve`, certificateFor(ca, "edge"), pkitest.KeyPEM(ca.Key)))
+	n.await("kubectl -n demo logs edge -c chancery-drain", "edge expires at")
 }
 
 // awaitRequests waits for 40 more results.
@@ -106,12 +114,12 @@ func testProbes(n *node) {
 	n.sh("kubectl -n demo scale deployment/web --replicas 2; kubectl -n demo rollout status deployment/web")
 }
 
-// testQuietStart reads the log of a proxy from its start to its exit.
+// testQuietStart reads the logs of a pod's injected containers from their start to their exit.
 func testQuietStart(n *node) {
 	pod := n.sh("kubectl -n demo get pod -l app=client -o jsonpath={..metadata.name}")
-	log := n.sh("kubectl -n demo logs -f " + pod + " -c chancery-proxy >/root/proxy.log &\n" +
+	log := n.sh("for c in init drain proxy; do kubectl -n demo logs -f " + pod + " -c chancery-$c >/root/$c.log & done\n" +
 		"until test -s /root/proxy.log; do sleep 0.1; done\n" +
-		"kubectl -n demo delete pod " + pod + " >/dev/null; wait; grep -v '^{' /root/proxy.log || true")
+		"kubectl -n demo delete pod " + pod + " >/dev/null; wait; grep -v '^{' /root/{init,drain,proxy}.log || true")
 	if log != "" {
 		n.Errorf("a healthy proxy has logged:\n%s", log)
 	}

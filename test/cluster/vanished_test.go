@@ -16,7 +16,7 @@ func testVanishedClient(n *node) {
 	n.sh(client + "'" + fetch + "/file | { head -c 10000000 >/dev/null; ip link set eth0 down; }'")
 	n.step("delete the server")
 	// The kernel gives up on the client after about a minute. The log shows that the pod did not wait for that.
-	log := n.sh(kubectl + "logs web -c chancery-proxy --follow & " + kubectl + "delete pod web --timeout=4m; wait")
+	log := n.sh(kubectl + "logs web -c chancery-drain --follow & " + kubectl + "delete pod web --timeout=4m; wait")
 	n.step("the server is gone")
 	if !strings.Contains(log, "not waiting for a peer that acknowledges nothing") {
 		n.Errorf("the drain did not give up on the client:\n%s", log)

@@ -6,7 +6,6 @@
 #   files     no proxy, and a volume with SVID files
 #   injected  gets its containers from the webhook
 #   frozen    has the containers that the webhook injects now, also after an upgrade or a rollback
-#   ungated   the same, without the mount that holds the application back
 set -euo pipefail
 mkdir -p "$1"
 cd "$1"
@@ -21,4 +20,3 @@ jq '.metadata.name = "files" | .spec.containers[0].volumeMounts = [{name: "tls",
 jq '.metadata = {name: "injected", labels: {"chancery.dev/inject": "enabled"}}' plain.json >injected.json
 kubectl -n demo create --dry-run=server -o json -f injected.json | jq 'del(.status) |
 	.metadata = {name: "frozen", labels: (.metadata.labels + {"chancery.dev/inject": "disabled"})}' >frozen.json
-jq '.metadata.name = "ungated" | .spec.containers[0].volumeMounts |= map(select(.subPath | not))' frozen.json >ungated.json

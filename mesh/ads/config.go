@@ -7,7 +7,6 @@ import (
 	"time"
 
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
-	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
@@ -52,7 +51,7 @@ func (c *proxyConfig) build(in *proxyInputs) *resources {
 	inbound := c.newInboundBuilder(in)
 	hosts := newNamedHosts(in, &c.outside)
 	if proxy.captured() {
-		r.addClusters(withTwin(proxy, c.answered.listIn(applicationCluster(proxy)))...)
+		r.addClusters(withTwin(proxy, c.answered.listIn(applicationCluster(proxy, set.Workload.Edge())))...)
 		r.addClusters(remoteCluster(passthroughCluster, clusterv3.Cluster_ORIGINAL_DST))
 		r.addClusters(newCluster(blockedCluster, clusterv3.Cluster_STATIC))
 		r.addReachable(inbound.captured())
@@ -132,17 +131,6 @@ func (r *resources) addClusters(all ...*clusterv3.Cluster) {
 func (r *resources) addReachable(l *listenerv3.Listener) {
 	l.SocketOptions = peerOptions()
 	r.listeners = append(r.listeners, newResource(l.Name, l))
-}
-
-// applicationCluster connects to the address that the client dialed, from a source that capture lets pass. It is not
-// 127.0.0.1, which applications tend to trust.
-func applicationCluster(proxy *Proxy) *clusterv3.Cluster {
-	c := toApplication(newCluster(inboundCluster, clusterv3.Cluster_ORIGINAL_DST))
-	c.UpstreamBindConfig = &corev3.BindConfig{SourceAddress: socketAddress("127.0.0.6", 0)}
-	if proxy.hasIPv6() {
-		c.UpstreamBindConfig.ExtraSourceAddresses = []*corev3.ExtraSourceAddress{{Address: socketAddress("::6", 0)}}
-	}
-	return c
 }
 
 // alsoListen adds an IPv6 address to a listener, if the pod has IPv6.

@@ -2,7 +2,6 @@ package capture
 
 import (
 	"crypto/sha256"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"net"
@@ -22,18 +21,21 @@ var hostSysctl = "/proc/sys/net/core/netdev_max_backlog"
 // refuses to change the node's namespace, which it recognizes by the node's addresses.
 func Apply(node []netip.Addr, e Exclusions) error { return apply(node, e, replace) }
 
-// apply installs the capture rules with install. If the namespace has IPv6, it also adds the proxy's IPv6 source
-// address.
+// apply installs the capture rules with install. Their addresses and routes come first, because a proxy that finds the
+// rules does not ask again.
 func apply(node []netip.Addr, e Exclusions, install func(*nftables.Conn, Exclusions) error) error {
-	local, err := inPod(node, func(c *nftables.Conn) error { return install(c, e) })
-	if err == nil && slices.Contains(local, netip.IPv6Loopback()) {
-		return explain("adding the address "+proxySource6.String(), addProxySource())
+	local, err := podAddresses(node)
+	if err != nil {
+		return err
 	}
-	return err
+	if err := addSources(local); err != nil {
+		return err
+	}
+	return withTables(func(c *nftables.Conn) error { return install(c, e) })
 }
 
-// inPod installs rules, unless the current network namespace is the node's. It returns the namespace's addresses.
-func inPod(node []netip.Addr, install func(*nftables.Conn) error) ([]netip.Addr, error) {
+// podAddresses returns the addresses of the current network namespace, or a Refusal if that is the node's.
+func podAddresses(node []netip.Addr) ([]netip.Addr, error) {
 	local, err := localAddresses()
 	if err != nil {
 		return nil, fmt.Errorf("listing the network namespace's addresses: %w", err)
@@ -41,6 +43,11 @@ func inPod(node []netip.Addr, install func(*nftables.Conn) error) ([]netip.Addr,
 	if err := refuseHost(node, local); err != nil {
 		return nil, Refusal{err}
 	}
+	return local, nil
+}
+
+// withTables calls install with a connection to nftables.
+func withTables(install func(*nftables.Conn) error) error {
 	c, err := nftables.New(nftables.WithSockOptions(func(c *netlink.Conn) error {
 		// Each rule is echoed and acknowledged before any reply is read. This overrides rmem_max, given NET_ADMIN.
 		return c.SetReadBuffer(4 << 20)
@@ -48,7 +55,7 @@ func inPod(node []netip.Addr, install func(*nftables.Conn) error) ([]netip.Addr,
 	if err == nil {
 		err = install(c)
 	}
-	return local, explain("installing the nftables rules", err)
+	return explain("installing the nftables rules", err)
 }
 
 // explain wraps the error of an operation, with the remedy for a missing privilege or kernel feature. It returns nil
@@ -60,8 +67,8 @@ func explain(operation string, err error) error {
 	case errors.Is(err, os.ErrPermission):
 		return fmt.Errorf("%s: permission denied; run as root with the capability NET_ADMIN", operation)
 	case errors.Is(err, unix.ENOENT), errors.Is(err, errors.ErrUnsupported), errors.Is(err, unix.EPROTONOSUPPORT):
-		return fmt.Errorf("%s: the kernel must be Linux 5.2 or later with nf_tables, nft_chain_nat and nft_redir, "+
-			"and for a waypoint nft_reject_inet: %w. %s", operation, err, sandboxAdvice)
+		return fmt.Errorf("%s: the kernel must be Linux 5.2 or later with nf_tables, nft_chain_nat, nft_nat and "+
+			"nft_redir, and for a waypoint nft_reject_inet: %w. %s", operation, err, sandboxAdvice)
 	}
 	return fmt.Errorf("%s: %w", operation, err)
 }
@@ -128,38 +135,18 @@ func installOnce(c *nftables.Conn, e Exclusions) error {
 
 // fill adds the rules and commits the transaction.
 func fill(c *nftables.Conn, table *nftables.Table, e Exclusions) error {
-	add := func(name string, hook *nftables.ChainHook, rules []rule) {
-		chain := c.AddChain(&nftables.Chain{
-			Table: table, Name: name, Type: nftables.ChainTypeNAT, Hooknum: hook,
-			Priority: nftables.ChainPriorityNATDest,
-		})
+	add := func(name string, kind nftables.ChainType, hook *nftables.ChainHook, at *nftables.ChainPriority,
+		rules []rule,
+	) {
+		chain := c.AddChain(&nftables.Chain{Table: table, Name: name, Type: kind, Hooknum: hook, Priority: at})
 		for _, r := range rules {
 			c.AddRule(&nftables.Rule{Table: table, Chain: chain, Exprs: r})
 		}
 	}
-	add("inbound", nftables.ChainHookPrerouting, inboundRules(e))
-	add("outbound", nftables.ChainHookOutput, outboundRules(e))
+	const filter, nat = nftables.ChainTypeFilter, nftables.ChainTypeNAT
+	add("forgery", filter, nftables.ChainHookPrerouting, nftables.ChainPriorityRaw, forgeryRules())
+	add("inbound", nat, nftables.ChainHookPrerouting, nftables.ChainPriorityNATDest, inboundRules(e))
+	add("outbound", nat, nftables.ChainHookOutput, nftables.ChainPriorityNATDest, outboundRules(e))
+	add("source", nat, nftables.ChainHookPostrouting, nftables.ChainPriorityNATSource, sourceRules())
 	return c.Flush()
-}
-
-// addProxySource lets the proxy bind to its IPv6 source address. The IPv4 one is part of the loopback network.
-func addProxySource() error {
-	c, err := netlink.Dial(unix.NETLINK_ROUTE, nil)
-	if err != nil {
-		return err
-	}
-	defer c.Close()
-	data, err := binary.Append(nil, binary.NativeEndian,
-		unix.IfAddrmsg{Family: unix.AF_INET6, Prefixlen: 128, Flags: unix.IFA_F_NODAD, Index: loopbackIndex})
-	if err != nil {
-		return err
-	}
-	address, err := netlink.MarshalAttributes([]netlink.Attribute{{Type: unix.IFA_LOCAL, Data: proxySource6.AsSlice()}})
-	if err != nil {
-		return err
-	}
-	_, err = c.Execute(netlink.Message{Data: append(data, address...), Header: netlink.Header{
-		Type: unix.RTM_NEWADDR, Flags: netlink.Request | netlink.Acknowledge | netlink.Create | netlink.Replace,
-	}})
-	return err
 }

@@ -128,6 +128,10 @@ func (n *namespace) ruleCount() (count int) {
 	return count
 }
 
+func rulesFor(e Exclusions) int {
+	return len(forgeryRules()) + len(inboundRules(e)) + len(outboundRules(e)) + len(sourceRules())
+}
+
 func TestRedirection(t *testing.T) {
 	pod := newNamespace(t)
 	peer := newNamespace(t)
@@ -195,7 +199,7 @@ func TestLongestListsWithoutIPv6(t *testing.T) {
 	for range 2 {
 		pod.do(func() error { return Apply(node, e) })
 		got := pod.ruleCount()
-		want := len(inboundRules(e)) + len(outboundRules(e))
+		want := rulesFor(e)
 		if got != want {
 			t.Errorf("%d rules, want %d", got, want)
 		}

@@ -21,20 +21,6 @@ const (
 	ProxyUID     = 1337
 )
 
-// The source addresses of the proxy's connections to the application.
-var (
-	proxySource4 = netip.MustParseAddr("127.0.0.6")
-	proxySource6 = netip.MustParseAddr("::6")
-)
-
-// ProxySource returns the address from which the proxy's user reaches the application at an address of the pod.
-func ProxySource(pod netip.Addr) netip.Addr {
-	if pod.Is4() {
-		return proxySource4
-	}
-	return proxySource6
-}
-
 // Label records who installs an injected pod's rules: the node's agent, or the pod's own init container.
 const (
 	Label  = "chancery.dev/capture"

@@ -78,8 +78,10 @@ func (in Installer) install(agent *net.UnixConn) error {
 	}
 	return within(ns, func() error {
 		if e.Waypoint {
-			_, err := inPod(in.Node, guardWaypoint)
-			return err
+			if _, err := podAddresses(in.Node); err != nil {
+				return err
+			}
+			return withTables(guardWaypoint)
 		}
 		err := apply(in.Node, e.Exclusions, installOnce)
 		if err == nil && !HasMaxRTO() {

@@ -84,7 +84,7 @@ func TestNodeCapturesOnlyTheCallerAndOnlyOnce(t *testing.T) {
 	if got := pod.call(1000, "", "192.0.2.9", 80, time.Minute); got != "outbound" {
 		t.Errorf("a connection reached %s", got)
 	}
-	if got, want := pod.ruleCount(), len(inboundRules(e))+len(outboundRules(e)); got != want || other.ruleCount() != 0 {
+	if got, want := pod.ruleCount(), rulesFor(e); got != want || other.ruleCount() != 0 {
 		t.Errorf("the pod has %d rules, want %d; another has %d", got, want, other.ruleCount())
 	}
 

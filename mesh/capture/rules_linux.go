@@ -17,7 +17,7 @@ const loopbackIndex = 1
 // addresses are on every pod's loopback interface.
 var (
 	testAddress4 = netip.MustParseAddr("127.150.0.6")
-	testAddress6 = proxySource6
+	testAddress6 = source6.bound
 )
 
 // rule is an nftables rule, or a part of one.
@@ -32,8 +32,17 @@ var (
 	}
 	toLoopback = rule{&expr.Redir{}} // keeps the port
 	withinPod  = meta(expr.MetaKeyOIF, binary.NativeEndian.AppendUint32(nil, loopbackIndex))
+	fromPod    = meta(expr.MetaKeyIIF, binary.NativeEndian.AppendUint32(nil, loopbackIndex))
 	fromProxy  = meta(expr.MetaKeySKUID, binary.NativeEndian.AppendUint32(nil, ProxyUID))
+	// opens matches the first packet of a TCP connection, which has SYN without ACK.
+	opens = rule{
+		&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseTransportHeader, Offset: flagsOffset, Len: 1},
+		mask(syn | ack), equals([]byte{syn}),
+	}
 )
+
+// The flags of a TCP header.
+const flagsOffset, syn, ack = 13, 0x02, 0x10
 
 // inboundRules returns the rules for packets that enter the pod. The first rule that matches decides.
 func inboundRules(e Exclusions) []rule {
@@ -52,21 +61,20 @@ func inboundRules(e Exclusions) []rule {
 
 // outboundRules returns the rules for packets that the pod's processes send. The first rule that matches decides.
 func outboundRules(e Exclusions) []rule {
-	rules := []rule{
-		slices.Concat(notTCP, bypass),
+	rules := append([]rule{slices.Concat(notTCP, bypass)}, replyRules()...)
+	rules = append(rules,
 		// A direct connection to the proxy's listeners would loop.
 		slices.Concat(withinPod, toPort(OutboundPort), drop),
 		slices.Concat(withinPod, toPort(InboundPort), drop),
 		// The proxy connects to the application from these addresses.
-		slices.Concat(withinPod, fromAddress(proxySource4), bypass),
-		slices.Concat(withinPod, fromAddress(proxySource6), bypass),
+		slices.Concat(withinPod, fromAddress(source4.bound), bypass),
+		slices.Concat(withinPod, fromAddress(source6.bound), bypass),
 		// These two are for Verify.
-		slices.Concat(toNetwork(netip.PrefixFrom(testAddress4, 32)), toLoopback),
-		slices.Concat(toNetwork(netip.PrefixFrom(testAddress6, 128)), toLoopback),
+		slices.Concat(toAddress(testAddress4), toLoopback),
+		slices.Concat(toAddress(testAddress6), toLoopback),
 		slices.Concat(toNetwork(netip.MustParsePrefix("127.0.0.0/8")), bypass),
 		slices.Concat(toNetwork(netip.MustParsePrefix("::1/128")), bypass),
-		slices.Concat(withinPod, toPort(ReadyPort), bypass),
-	}
+		slices.Concat(withinPod, toPort(ReadyPort), bypass))
 	for _, port := range e.InboundPorts {
 		rules = append(rules, slices.Concat(withinPod, toPort(port), bypass))
 	}
@@ -86,6 +94,11 @@ func outboundRules(e Exclusions) []rule {
 
 func equals(data []byte) expr.Any { return &expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: data} }
 
+func mask(bits ...byte) expr.Any {
+	size := len(bits)
+	return &expr.Bitwise{SourceRegister: 1, DestRegister: 1, Len: uint32(size), Mask: bits, Xor: make([]byte, size)}
+}
+
 func meta(key expr.MetaKey, value []byte) rule {
 	return rule{&expr.Meta{Key: key, Register: 1}, equals(value)}
 }
@@ -99,6 +112,8 @@ func toPort(port uint16) rule {
 
 // fromAddress matches the source address, which is at byte 12 of an IPv4 header and byte 8 of an IPv6 header.
 func fromAddress(a netip.Addr) rule { return inNetwork(netip.PrefixFrom(a, a.BitLen()), 12, 8) }
+
+func toAddress(a netip.Addr) rule { return toNetwork(netip.PrefixFrom(a, a.BitLen())) }
 
 // toNetwork matches the destination address, which is at byte 16 of an IPv4 header and byte 24 of an IPv6 header.
 func toNetwork(p netip.Prefix) rule { return inNetwork(p, 16, 24) }
@@ -115,11 +130,7 @@ func inNetwork(p netip.Prefix, offset4, offset6 uint32) rule {
 	}
 	return append(meta(expr.MetaKeyNFPROTO, []byte{family}),
 		&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseNetworkHeader, Offset: offset, Len: size},
-		&expr.Bitwise{
-			SourceRegister: 1, DestRegister: 1, Len: size,
-			Mask: net.CIDRMask(p.Bits(), p.Addr().BitLen()), Xor: make([]byte, size),
-		},
-		equals(p.Masked().Addr().AsSlice()))
+		mask(net.CIDRMask(p.Bits(), p.Addr().BitLen())...), equals(p.Masked().Addr().AsSlice()))
 }
 
 func redirect(port uint16) rule {

@@ -43,7 +43,7 @@ func Verify() error {
 // usesIPv6 is false for a pod that has only IPv4, whose firewall may block IPv6 even on the loopback interface.
 func usesIPv6(local []netip.Addr) bool {
 	return slices.Contains(local, netip.IPv6Loopback()) && slices.ContainsFunc(local, func(a netip.Addr) bool {
-		return a.Is6() && a.IsGlobalUnicast() && a != proxySource6
+		return a.Is6() && a.IsGlobalUnicast() && a != source6.bound
 	})
 }
 

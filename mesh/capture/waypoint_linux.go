@@ -24,16 +24,6 @@ func guardWaypoint(c *nftables.Conn) error {
 		Table: c.AddTable(table), Name: "only-ztunnel", Type: nftables.ChainTypeFilter,
 		Hooknum: nftables.ChainHookOutput, Priority: nftables.ChainPriorityFilter,
 	})
-	mask := func(bits ...byte) expr.Any {
-		size := len(bits)
-		return &expr.Bitwise{SourceRegister: 1, DestRegister: 1, Len: uint32(size), Mask: bits, Xor: make([]byte, size)}
-	}
-	const flagsOffset, syn, ack = 13, 0x02, 0x10
-	// The first packet of a connection has SYN without ACK.
-	opens := rule{
-		&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseTransportHeader, Offset: flagsOffset, Len: 1},
-		mask(syn | ack), equals([]byte{syn}),
-	}
 	unmarked := rule{
 		&expr.Meta{Key: expr.MetaKeyMARK, Register: 1}, mask(binary.NativeEndian.AppendUint32(nil, ztunnelMarkMask)...),
 		&expr.Cmp{Op: expr.CmpOpNeq, Register: 1, Data: binary.NativeEndian.AppendUint32(nil, ztunnelMark)},

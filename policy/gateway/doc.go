@@ -88,9 +88,11 @@
 //     such as `8080_8443`. The address in the header then stands for the direct peer's, except in `ipBlocks`.
 //   - With 1 or more, or the PROXY protocol, a client that bypasses those proxies can choose its address. Admit only
 //     them, with `ipBlocks`.
-//   - The application's own peer is 127.0.0.6, or 127.0.0.1 with `--inbound`. It gets the client's address in
-//     `X-Real-Ip` and `X-Envoy-External-Address`. `X-Forwarded-For` has only the trusted entries, and then the direct
-//     peer.
+//   - The application's own peer is 127.0.0.6 or ::6, or 127.0.0.1 with `--inbound`. Only the kubelet's probes come
+//     from 192.88.99.6 or 64:ff9b::c058:6306, as all clients of other workloads do. A change of the labels changes the
+//     peer of new connections.
+//   - The application gets the client's address in `X-Real-Ip` and `X-Envoy-External-Address`. `X-Forwarded-For` has
+//     only the trusted entries, and then the direct peer.
 //   - The proxy removes `Forwarded`, `True-Client-IP`, `X-Client-IP`, `X-Original-URL` and `X-Rewrite-URL`. With `0`,
 //     it also removes a client's `X-Forwarded-*` headers. With more, your proxies must overwrite those that the
 //     application trusts, such as `X-Forwarded-Host`.

@@ -33,20 +33,21 @@ func (w *podPair) startCapturedWeb(ports ...uint16) {
 	w.web.awaitReady()
 }
 
-// serveNamingPeer starts an application that greets each client with the address that it sees, and then calls handle.
-func (p *pod) serveNamingPeer(port int, handle func(*net.TCPConn)) {
-	var l *net.TCPListener
+// serveNamingPeer starts an application that answers a client's first byte with the address that it sees, and then
+// calls handle.
+func (p *pod) serveNamingPeer(port int, handle func(net.Conn)) {
+	var l net.Listener
 	must(p.t, p.inside(func() (err error) {
 		// Go's own keepalive probes would stand in for the proxy's.
-		all, err := (&net.ListenConfig{KeepAlive: -1}).Listen(p.t.Context(), "tcp", fmt.Sprint("[::]:", port))
-		l, _ = all.(*net.TCPListener)
+		l, err = (&net.ListenConfig{KeepAlive: -1}).Listen(p.t.Context(), "tcp", fmt.Sprint("[::]:", port))
 		return err
 	}))
 	p.t.Cleanup(func() { l.Close() })
 	go func() {
-		for c, err := l.AcceptTCP(); err == nil; c, err = l.AcceptTCP() {
+		for c, err := l.Accept(); err == nil; c, err = l.Accept() {
 			go func() {
 				defer c.Close()
+				c.Read(make([]byte, 1))
 				fmt.Fprintln(c, c.RemoteAddr().(*net.TCPAddr).IP)
 				handle(c)
 			}()
@@ -54,17 +55,23 @@ func (p *pod) serveNamingPeer(port int, handle func(*net.TCPConn)) {
 	}()
 }
 
-func echoUntilClosed(c *net.TCPConn) { io.Copy(c, c) }
+func echoUntilClosed(c net.Conn) { io.Copy(c, c) }
 
-// openAsRemote returns a connection of a client without a proxy, on which web's application has seen the remote address.
+// askPeerName returns a connection of a client without a proxy, and the address at which the application sees it.
+func (w *podPair) askPeerName(address string) (net.Conn, string) {
+	conn, err := w.client.dial(uncaptured, address)
+	must(w.web.t, err)
+	w.web.t.Cleanup(func() { conn.Close() })
+	fmt.Fprint(conn, "?")
+	return conn, readLine(conn)
+}
+
+// openAsRemote returns a connection on which the application has seen the remote address.
 func (w *podPair) openAsRemote(port int) net.Conn {
-	t := w.web.t
-	t.Helper()
-	conn, err := w.client.dial(uncaptured, fmt.Sprint(webIP, ":", port))
-	must(t, err)
-	t.Cleanup(func() { conn.Close() })
-	if got := readLine(conn); got != "192.88.99.6" {
-		t.Fatalf("the application's greeting on port %d: %s", port, got)
+	w.web.t.Helper()
+	conn, got := w.askPeerName(fmt.Sprint(webIP, ":", port))
+	if got != "192.88.99.6" {
+		w.web.t.Fatalf("the application's answer on port %d: %s", port, got)
 	}
 	return conn
 }
@@ -84,7 +91,7 @@ func TestOnlyAGatewaySeesItsClientsAsLocal(t *testing.T) {
 		expect := func(v4, v6 string) {
 			t.Helper()
 			for host, want := range map[string]string{webIP: v4, "[fd00::2]": v6} {
-				w.web.expect("TCP", want, func() string { return w.client.greeting(uncaptured, host+":7000") })
+				w.web.expect("TCP", want, func() string { _, got := w.askPeerName(host + ":7000"); return got })
 				w.web.expect("HTTP", want, func() string { return w.client.get(uncaptured, "http://"+host+":7001/") })
 			}
 		}
@@ -124,8 +131,8 @@ func TestTranslatedConnectionsOutlastASilence(t *testing.T) {
 	}
 	withPodPair(t, func(t *testing.T, w *podPair) {
 		const silence, size = 45 * time.Second, 16 << 20
-		w.web.serveNamingPeer(7000, func(*net.TCPConn) { time.Sleep(silence) })
-		w.web.serveNamingPeer(7001, func(c *net.TCPConn) {
+		w.web.serveNamingPeer(7000, func(net.Conn) { time.Sleep(silence) })
+		w.web.serveNamingPeer(7001, func(c net.Conn) {
 			c.Read(make([]byte, 1))
 			c.Write(bytes.Repeat([]byte{'x'}, size))
 		})

@@ -90,8 +90,8 @@ var unverified = &tls.Config{InsecureSkipVerify: true}
 // run performs the probe against the pod's address.
 func (t Target) run(ctx context.Context, pod netip.Addr) error {
 	address := netip.AddrPortFrom(pod, t.Port).String()
-	// The rules lead any other connection of the proxy's user back to the proxy.
-	d := &net.Dialer{LocalAddr: &net.TCPAddr{IP: capture.ProxySource(pod).AsSlice()}}
+	// The rules lead any other connection of the proxy's user back to the proxy. The kubelet is a remote client.
+	d := capture.RemoteDialer(pod)
 	switch t.Protocol {
 	case "tcp":
 		c, err := d.DialContext(ctx, "tcp", address)

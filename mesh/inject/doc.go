@@ -17,8 +17,12 @@
 // that last second. But it blocks the pod's deletion, can end a long wait only with an error or by giving up, and is
 // skipped by a kubelet that restarts (Kubernetes issue 122803). TestCost measures a pod's start.
 //
-// An ephemeral container is not held back. All three containers run as user 1337. The pods that release 0.9.0 injected
-// have one container instead, which `chancery proxy run` and package barrier still serve.
+// An ephemeral container is not held back. A kubelet before Kubernetes 1.37 also skips all init containers in a new
+// sandbox if the old one left an application's container created but never started (pull request 138514). That
+// application then runs without rules until chancery-init has got them.
+//
+// All three containers run as user 1337. The pods that release 0.9.0 injected have one container instead, which
+// `chancery proxy run` and package barrier still serve.
 //
 // Once Envoy is ready, it stops logging warnings about its configuration. `chancery why` and the agent's log show what
 // it rejects.
@@ -27,12 +31,13 @@
 // change its position, command, user or privileges, Chancery's webhook changes them back. It also removes the service
 // account's token from that container.
 //
-// chancery-init tests the capture rules with a connection, for which the addresses 127.150.0.6 and ::6 are reserved. The
-// test fails in a sandbox such as gVisor or Kata, which has its own network stack. The value `mesh.injection.capture`
-// affects only new pods, and each pod's label `chancery.dev/capture` shows which method it uses.
+// chancery-init tests the capture rules with a connection. The test fails in a sandbox such as gVisor or Kata, which has
+// its own network stack. The rules reserve the addresses 127.150.0.6, ::6, 192.88.99.6 and 64:ff9b::c058:6306.
 //
-// The agent captures only a pod with that label, because the rules could divert traffic around another mesh's proxy.
-// A copy from `kubectl debug` keeps the containers but loses the labels, so the chart sends it to the webhook again.
+// The value `mesh.injection.capture` affects only new pods, and each pod's label `chancery.dev/capture` shows which
+// method it uses. The agent captures only a pod with that label, because the rules could divert traffic around another
+// mesh's proxy. A copy from `kubectl debug` keeps the containers but loses the labels, so the chart sends it to the
+// webhook again.
 //
 // On OpenShift, the fixed UID needs the SCC `nonroot-v2`. That SCC assigns no UID to the application, so its image or
 // `runAsUser` must name one.
@@ -54,9 +59,10 @@
 // and gRPC probes, and HTTP lifecycle hooks, to port 15020 of chancery-drain. That port is not captured, so
 // probes pass under any policy.
 //
-// Each probe gets a random path on that port. The container runs the original probe inside the pod, from 127.0.0.6 or
-// ::6, and answers only 200 or 503. If a probe fails, its log says why. The webhook does not change probes that
-// set `host`. A bare Pod's probes therefore differ from its manifest, and Kubernetes refuses a second `kubectl apply`.
+// Each probe gets a random path on that port. The container runs the original probe inside the pod, from the address at
+// which the application sees all remote clients, and answers only 200 or 503. If a probe fails, its log says why. The
+// webhook does not change probes that set `host`. A bare Pod's probes therefore differ from its manifest, and Kubernetes
+// refuses a second `kubectl apply`.
 //
 // # Excluded traffic
 //

@@ -59,7 +59,7 @@ func testReadOnlyDev(n *node) {
 		image: "images.test/busybox:1", args: [-c, "echo ran"], terminationMessagePath: /tmp/termination-log,
 		volumeMounts: [{name: dev, mountPath: /dev, readOnly: true}]}]}}'
 		kubectl wait pod/dev --for jsonpath={.status.phase}=Succeeded --timeout 2m`)
-	expectOutput(n, "kubectl logs dev; kubectl delete pod dev >/dev/null", "ran")
+	expectOutput(n, "kubectl logs dev -c app; kubectl delete pod dev >/dev/null", "ran")
 }
 
 // testDebugCopy copies a pod that opted in by its own label, which the copy loses. Its application exits unless its

@@ -63,10 +63,14 @@ func Parse(line []byte) (*Record, error) {
 	if len(line) > MaxLine {
 		return nil, fmt.Errorf("line is longer than %d bytes", MaxLine)
 	}
-	if bytes.HasPrefix(line, []byte("{")) {
-		return parseJSON(line)
+	if !bytes.HasPrefix(line, []byte("{")) {
+		return parseText(string(line))
 	}
-	return parseText(string(line))
+	fields, err := decode(line)
+	if err != nil {
+		return nil, err
+	}
+	return recordOf(fields)
 }
 
 // entry is a line in JSON. The names are those of Istio's format; docs/traffic/policy.md says which to add. A pointer
@@ -74,6 +78,7 @@ func Parse(line []byte) (*Record, error) {
 type entry struct {
 	Workload     string         `json:"workload"`
 	Namespace    string         `json:"namespace"`
+	Event        any            `json:"event"`
 	Method       string         `json:"method"`
 	Path         string         `json:"path"`
 	Authority    string         `json:"authority"`
@@ -102,13 +107,21 @@ var logFields = []string{
 	"downstream_local_address", "upstream_host",
 }
 
-// parseJSON parses a line in JSON.
-func parseJSON(line []byte) (*Record, error) {
-	fields := map[string]any{}
-	if err := json.Unmarshal(line, &fields); err != nil {
+func isEntry(fields map[string]any) bool {
+	return slices.ContainsFunc(logFields, func(name string) bool { _, has := fields[name]; return has })
+}
+
+// decode returns the fields of a line in JSON.
+func decode(line []byte) (fields map[string]any, _ error) {
+	if !bytes.HasPrefix(line, []byte("{")) || json.Unmarshal(line, &fields) != nil {
 		return nil, errors.New("not a JSON object")
 	}
-	if !slices.ContainsFunc(logFields, func(name string) bool { _, has := fields[name]; return has }) {
+	return fields, nil
+}
+
+// recordOf converts the fields of a line in JSON.
+func recordOf(fields map[string]any) (*Record, error) {
+	if !isEntry(fields) {
 		return nil, errors.New("not an access log entry: it has none of the fields " + strings.Join(logFields, ", "))
 	}
 	for k, v := range fields { // Envoy logs an absent value as null or "-"
@@ -203,6 +216,9 @@ func (e *entry) record() (*Record, error) {
 		r.Claims, _ = (*e.Claims).(map[string]any)
 	}
 	r.then(code, e.Details, e.Termination, e.Flags)
+	if e.Event == "would_close" { // it is still open, and may have no response yet
+		r.Then = LetIn
+	}
 	return r, nil
 }
 

@@ -54,6 +54,7 @@ const (
 	byPod
 	byAccount
 	byApp
+	byController // not indexed
 	nameKinds
 )
 
@@ -85,7 +86,7 @@ func (x *Index) add(w *Workload, by nameKind, name string) {
 }
 
 // Find returns the workload for NAMESPACE/NAME. It matches by name, or else by owner, pod name, service account or app
-// label, if that is unique or all matches are equivalent.
+// label, or last as the controller of a pod with that name. The match must be unique, or all matches equivalent.
 func (x *Index) Find(name string) (*Workload, error) {
 	namespace, short, ok := strings.Cut(name, "/")
 	if !ok || namespace == "" || short == "" || strings.Contains(short, "/") {
@@ -93,6 +94,9 @@ func (x *Index) Find(name string) (*Workload, error) {
 	}
 	for by := range nameKinds {
 		found := x.byName[indexKey{by, namespace, short}]
+		if by == byController {
+			found = x.controllersOf(namespace, short)
+		}
 		switch {
 		case len(found) > 0 && !slices.ContainsFunc(found, func(w *Workload) bool { return !w.same(found[0]) }):
 			return found[0], nil // policies cannot distinguish it from the others

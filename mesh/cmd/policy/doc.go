@@ -63,6 +63,10 @@
 // `simulate` compares each decision with what the proxy did at the time. A 401 or 403 whose details name no filter may
 // have come from either the proxy or the application. The summary counts such a line under "no logged outcome".
 //
+// It skips the messages of Envoy, Chancery and Istio's agent, outbound calls, and the denials of revoked callers. If the
+// log has an entry of a proxy that the agent configures, it also skips every line that has none of Envoy's own field
+// names and is no broken JSON object, as the output of another container.
+//
 // With `--exit-code`, the command exits with 1 if any decision changes. It then also exits with 1 if a line is
 // undetermined or has no logged outcome, unless you pass `--allow-incomplete`.
 //

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -37,7 +38,7 @@ func simulateCommand() *cobra.Command {
 		Long: "Evaluates each request in an access log against the policies, and shows those that were allowed and " +
 			"would now be\ndenied, and the reverse. The log is JSON with the fields in " +
 			"docs/traffic/policy.md#access-logs, or Envoy's or Istio's\ntext format. A line counts as undetermined " +
-			"if the decision depends on something that it lacks, such as the caller.\n\n" +
+			"if the decision depends on something that it lacks, such as the caller.\nThe output of `kubectl logs` can be given as it is.\n\n" +
 			"Exits with 1 if the policies or any line of the log cannot be read; with --exit-code, also if a " +
 			"decision\nchanges or is undetermined. --allow-incomplete accepts some unparsed or undetermined lines.",
 		Example: "  chancery policy simulate --access-log access.log --for foo/httpbin -f policies/ -f workloads.yaml",
@@ -108,7 +109,8 @@ func (s *simulateFlags) run(ctx context.Context, stdin io.Reader) (*simulation, 
 	if err != nil {
 		return nil, err
 	}
-	r := &replayer{simulateFlags: s, judges: newJudges(in, &s.chosen, own), tally: newReplayTally(s.all)}
+	r := &replayer{simulateFlags: s, judges: newJudges(in, &s.chosen, own)}
+	r.tally, r.certain = newReplayTally(s.all), newReplayTally(s.all)
 	if s.to != "" {
 		if j := r.judges.of(s.to); j.err != nil {
 			return nil, fmt.Errorf("--for: %w", j.err)
@@ -117,7 +119,11 @@ func (s *simulateFlags) run(ctx context.Context, stdin io.Reader) (*simulation, 
 	if err := r.read(ctx, log); err != nil {
 		return nil, err
 	}
-	if r.tally.out.Lines == 0 && !s.source.AllowEmpty {
+	switch {
+	case r.tally.out.Lines > 0 || s.source.AllowEmpty:
+	case r.tally.out.Skipped > 0:
+		return nil, fmt.Errorf("--access-log: %s has no inbound request or connection; --allow-empty accepts that", s.log)
+	default:
 		return nil, fmt.Errorf(
 			"--access-log: %s is empty; expected one request per line. Use --allow-empty to accept an empty log", s.log)
 	}
@@ -136,7 +142,9 @@ func (s *simulateFlags) run(ctx context.Context, stdin io.Reader) (*simulation, 
 type replayer struct {
 	*simulateFlags
 	judges *judges
-	tally  *replayTally
+	// tally has the result. certain leaves out the doubtful lines, and replaces tally as soon as the log turns out to be
+	// an injected proxy's: they are then the output of the pod's other containers.
+	tally, certain *replayTally
 
 	number int // of the current line, counting blank ones
 	others int // lines that name another workload than --for
@@ -154,8 +162,7 @@ func (r *replayer) read(ctx context.Context, in io.Reader) error {
 		if len(strings.TrimSpace(scan.Text())) == 0 {
 			continue
 		}
-		r.tally.out.Lines++
-		r.line(scan.Bytes())
+		r.line(replay.ReadLine(scan.Bytes()))
 	}
 	if err := scan.Err(); errors.Is(err, bufio.ErrTooLong) {
 		return fmt.Errorf("--access-log: line %d is longer than %d bytes; expected one request per line",
@@ -166,13 +173,32 @@ func (r *replayer) read(ctx context.Context, in io.Reader) error {
 	return nil
 }
 
-// line decides one line of the log, counts its result, and adds it to its group.
-func (r *replayer) line(text []byte) {
-	record, err := replay.Parse(text)
-	if err != nil {
-		r.tally.unread(r.number, err)
-		return
+// line decides one line of the log, and counts its result.
+func (r *replayer) line(l replay.Line) {
+	if l.Configured {
+		r.tally = r.certain
 	}
+	counts := func(t *replayTally) bool {
+		return l.Kind == replay.Entry || (l.Kind == replay.Doubtful && t != r.certain)
+	}
+	var g replayGroup
+	if l.Err == nil && counts(r.tally) {
+		g, l.Err = r.decide(l.Record)
+	}
+	for _, t := range slices.Compact([]*replayTally{r.tally, r.certain}) {
+		switch {
+		case !counts(t):
+			t.out.Skipped++
+		case l.Err != nil:
+			t.unread(r.number, l.Err)
+		default:
+			t.add(g)
+		}
+	}
+}
+
+// decide returns the group of one line, without its result.
+func (r *replayer) decide(record *replay.Record) (replayGroup, error) {
 	name := record.Workload
 	if r.to != "" {
 		// --for overrides the line's own workload. Count the lines for which that makes a difference.
@@ -183,16 +209,14 @@ func (r *replayer) line(text []byte) {
 		name = r.to
 	}
 	if name == "" {
-		r.tally.unread(r.number, errors.New("it does not name its workload (workload, namespace); use --for"))
-		return
+		return replayGroup{}, errors.New("it does not name its workload (workload, namespace); use --for")
 	}
 	j := r.judges.of(name)
 	if j.err != nil {
-		r.tally.unread(r.number, j.err)
-		return
+		return replayGroup{}, j.err
 	}
 	v := j.judge.Decide(record, r.port)
-	g := &replayGroup{To: j.workload.String(), From: peerOf(record), Request: "connection", Then: record.Then,
+	g := replayGroup{To: j.workload.String(), From: peerOf(record), Request: "connection", Then: record.Then,
 		Decision: v.Decision, Lacks: v.Lacks, Line: r.number}
 	if port := cmp.Or(r.port, record.Port); port != 0 {
 		g.To += fmt.Sprintf(":%d", port)
@@ -201,8 +225,7 @@ func (r *replayer) line(text []byte) {
 		path, _, _ := strings.Cut(record.Path, "?")
 		g.Request = record.Method + " " + path
 	}
-	g.Result = r.tally.result(record.Then, v)
-	r.tally.group(g)
+	return g, nil
 }
 
 func peerOf(r *replay.Record) string {

@@ -23,6 +23,8 @@ type simulation struct {
 	Unread  int            `json:"unread"`
 	Groups  []*replayGroup `json:"groups"`
 	Omitted int            `json:"omitted,omitempty"` // lines that are in no group, because of maxGroups
+	// Skipped counts the lines that are not among Lines, because they have nothing to replay.
+	Skipped int `json:"skipped,omitempty"`
 	// Problems are the distinct parse errors, each with its first line.
 	Problems []string `json:"problems,omitempty"`
 	Notes    []string `json:"notes,omitempty"`
@@ -66,6 +68,9 @@ func (s *simulation) print(out io.Writer) {
 	p.Line("%s: %d newly denied, %d newly allowed, %d unchanged, %d undetermined, %d with no logged "+
 		"outcome, %d not parsed", text.Count(s.Lines, "line"), s.NewlyDenied, s.NewlyAllowed,
 		s.Same, s.Untold, s.Unclear, s.Unread)
+	if s.Skipped > 0 {
+		p.Line("%s skipped, such as messages and outbound calls", text.Phrase(s.Skipped, "other line was", "other lines were"))
+	}
 	if s.Omitted > 0 {
 		p.Line("%s counted but not shown", text.Phrase(s.Omitted, "line is", "lines are"))
 	}

@@ -35,6 +35,13 @@ func newReplayTally(keepSame bool) *replayTally {
 // problem is the first line with a parse error, and the number of further ones.
 type problem struct{ line, more int }
 
+// add counts a line that was decided. g is its group, without the result.
+func (t *replayTally) add(g replayGroup) {
+	t.out.Lines++
+	g.Result = t.result(g.Then, replay.Verdict{Decision: g.Decision, Lacks: g.Lacks})
+	t.group(&g)
+}
+
 // result classifies and counts a line, by what the proxy did then and what the policies decide now.
 func (t *replayTally) result(then replay.Then, v replay.Verdict) string {
 	allowed := v.Decision.Outcome == policy.Allowed
@@ -78,6 +85,7 @@ func (t *replayTally) group(g *replayGroup) {
 
 // unread counts a line that could not be parsed or decided, and keeps the first few distinct errors.
 func (t *replayTally) unread(line int, err error) {
+	t.out.Lines++
 	t.out.Unread++
 	why := err.Error()
 	if known := t.problems[why]; known != nil {

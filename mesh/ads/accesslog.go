@@ -13,7 +13,7 @@ import (
 )
 
 // The fields of access logs. `policy simulate` replays each line that has Istio's field names, so only the lines of
-// finished inbound requests and connections use them.
+// inbound requests and connections that have finished, or that a dry run would close, use them.
 var (
 	inboundFields = map[string]string{
 		"method":                            "%REQ(:METHOD)%",
@@ -138,9 +138,8 @@ func (l *inboundLogger) chainLogs(chain string, http bool, more ...map[string]st
 	if l.proxy.logLevel() == logExceptions && !plain && chain != egressLogChain {
 		ended = allFilters(ended, inboundExceptions(http))
 	}
-	logs := []*accesslogv3.AccessLog{
-		accessLog(ended, append([]map[string]string{inboundFields, l.fields(chain)}, more...)...),
-	}
+	fields := append([]map[string]string{inboundFields, l.fields(chain)}, more...)
+	logs := []*accesslogv3.AccessLog{accessLog(ended, fields...), markedLog(fields)}
 	if plain {
 		filter := anyFilter(onlyTypes(connected),
 			allFilters(onlyTypes(tcpPeriodic, httpPeriodic), sample("chancery.log_open", logOpenPercent)))
@@ -179,7 +178,9 @@ func refusedCertificate() *logFilter { return satisfies(onMTLSChain + " && " + c
 // policies match it, ISSUER/SUBJECT, or "" without one. Each request goes to one of two logs, because a condition in
 // the format needs CEL, which costs as much as the rest of the line.
 func (l *inboundLogger) requestLogs(chain string) []*accesslogv3.AccessLog {
-	logs := l.chainLogs(chain, true, envoy.DecisionFields(true), map[string]string{"request_principal": ""})
+	decisions := envoy.DecisionFields(true)
+	decisions["revoked"] = "%DYNAMIC_METADATA(" + closer.CheckFilter + ":" + closer.RevokedKey + ")%"
+	logs := l.chainLogs(chain, true, decisions, map[string]string{"request_principal": ""})
 	if len(logs) == 0 {
 		return nil
 	}
@@ -189,6 +190,6 @@ func (l *inboundLogger) requestLogs(chain string) []*accesslogv3.AccessLog {
 		return "%DYNAMIC_METADATA(" + envoy.TokenMetadata + ":payload:" + name + ")%"
 	}
 	return append(logs, accessLog(allFilters(hasClaim("sub", true), hasClaim("iss", true), ended),
-		inboundFields, l.fields(chain), envoy.DecisionFields(true),
+		inboundFields, l.fields(chain), decisions,
 		map[string]string{"request_principal": claim("iss") + "/" + claim("sub")}))
 }

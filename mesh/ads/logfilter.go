@@ -1,6 +1,7 @@
 package ads
 
 import (
+	"fmt"
 	"time"
 
 	accesslogv3 "github.com/envoyproxy/go-control-plane/envoy/config/accesslog/v3"
@@ -90,6 +91,19 @@ func hasMetadata(value *matcherv3.ValueMatcher, ifMissing bool, namespace string
 	return &logFilter{FilterSpecifier: &accesslogv3.AccessLogFilter_MetadataFilter{
 		MetadataFilter: &accesslogv3.MetadataFilter{Matcher: m, MatchIfKeyNotFound: wrapperspb.Bool(ifMissing)},
 	}}
+}
+
+// detailsStart returns a condition in CEL: the details of a response or of a connection's termination have a prefix.
+func detailsStart(prefix string) string {
+	return fmt.Sprintf(`(has(response.code_details) && response.code_details.startsWith(%[1]q) || `+
+		`has(connection.termination_details) && connection.termination_details.startsWith(%[1]q))`, prefix)
+}
+
+// stateStarts returns a condition in CEL: a WebAssembly filter has stored a value with an ASCII prefix under a key of
+// the filter state. Such values are bytes, which CEL can only compare.
+func stateStarts(key, prefix string) string {
+	return fmt.Sprintf(`(%[1]q in filter_state && filter_state[%[1]q] >= b%[2]q && filter_state[%[1]q] < b%[3]q)`,
+		key, prefix, prefix+"\xff")
 }
 
 // satisfies selects the entries for which a CEL expression is true.

@@ -30,15 +30,22 @@ const reportBuffer = 1 << 30
 
 // reportConnections returns the log that reports a chain's open TCP connections to the agent.
 func reportConnections(scope string) *accesslogv3.AccessLog {
-	return reportLog(&grpclogv3.TcpGrpcAccessLogConfig{CommonConfig: reportConfig(scope)})
+	return reportLog(&grpclogv3.TcpGrpcAccessLogConfig{CommonConfig: policyReports(scope)})
 }
 
 // reportRequests returns the log that reports a chain's open HTTP requests to the agent.
 func reportRequests(scope string) *accesslogv3.AccessLog {
 	return reportLog(&grpclogv3.HttpGrpcAccessLogConfig{
-		CommonConfig:                  reportConfig(scope),
+		CommonConfig:                  policyReports(scope),
 		AdditionalRequestHeadersToLog: []string{":method"}, // the built-in field has only the standard ones
 	})
+}
+
+// policyReports returns the settings of the reports that the agent checks against the policies and their dry runs.
+func policyReports(scope string) *grpclogv3.CommonGrpcAccessLogConfig {
+	config := reportConfig(scope)
+	config.FilterStateObjectsToLog = append(config.FilterStateObjectsToLog, closer.MarkHandleKey, closer.MarkKey)
+	return config
 }
 
 func reportLog(config proto.Message) *accesslogv3.AccessLog {

@@ -1,7 +1,9 @@
 package ads
 
 import (
+	"cmp"
 	"slices"
+	"sync"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
@@ -13,6 +15,7 @@ import (
 	tlsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/tls/v3"
 	tracingv3 "github.com/envoyproxy/go-control-plane/envoy/type/tracing/v3"
 
+	"github.com/chancery-project/chancery/policy/envoy"
 	"github.com/chancery-project/chancery/policy/wasm/closer"
 )
 
@@ -24,11 +27,15 @@ import (
 
 var checkFilter = policyFilter{closer.CheckFilter, "http.lua.v3.Lua"}
 
-// addPeerReports adds the reports and the check to each chain that can have a peer with mutual TLS. It must be called
-// after the logs of ended requests were added, so that reportWhileOpen can keep periodic entries out of them.
+// addPeerReports adds the reports and the check to each chain that can have a peer with mutual TLS, and lets inbound
+// chains explain the agent's decisions. It must be called after the logs of ended requests were added, so that
+// reportWhileOpen can keep periodic entries out of them.
 func addPeerReports(proxy *Proxy, r *resources) {
 	r.editListeners(func(l *listenerv3.Listener) {
 		for _, chain := range l.FilterChains {
+			if l.TrafficDirection == corev3.TrafficDirection_INBOUND {
+				explainDecisions(proxy, chain)
+			}
 			switch {
 			case requiresCertificate(chain):
 				reportPeers(chain, "%DOWNSTREAM_PEER_CERT%", proxy.Federated)
@@ -39,6 +46,30 @@ func addPeerReports(proxy *Proxy, r *resources) {
 			}
 		}
 	})
+}
+
+// revokedDetails starts Envoy's details of a request or connection that the rule for revoked identities has denied.
+const revokedDetails = "rbac_access_denied_matched_policy[" + envoy.RevokedRule
+
+// revokedReply replaces the body of such a denial, which is also the message of a gRPC call. The status stays 403.
+var revokedReply = sync.OnceValue(func() *hcmv3.ResponseMapper {
+	return &hcmv3.ResponseMapper{
+		Filter: satisfies(detailsStart(revokedDetails)),
+		Body: &corev3.DataSource{
+			Specifier: &corev3.DataSource_InlineString{InlineString: "RBAC: access denied: the client's identity is revoked"},
+		},
+	}
+})
+
+// explainDecisions makes an inbound chain tell a caller that it is revoked, and log what a dry run would close.
+func explainDecisions(proxy *Proxy, chain *listenerv3.FilterChain) {
+	editChain(chain, func(*tcpproxyv3.TcpProxy) {}, func(m *hcmv3.HttpConnectionManager) {
+		m.LocalReplyConfig = cmp.Or(m.LocalReplyConfig, new(hcmv3.LocalReplyConfig))
+		m.LocalReplyConfig.Mappers = append(m.LocalReplyConfig.Mappers, revokedReply())
+	})
+	if !proxy.NoAccessLog {
+		addMarker(chain)
+	}
 }
 
 func requiresCertificate(chain *listenerv3.FilterChain) bool {

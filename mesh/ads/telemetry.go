@@ -98,24 +98,26 @@ func inboundCounters() counters {
 	denial := func(peer, reason string, filter *logFilter) *accesslogv3.AccessLog {
 		return counter("inbound_denials_total", 1, allFilters(ended, filter), "peer", peer, "reason", reason)
 	}
-	details := func(prefix string) string {
-		return `has(response.code_details) && response.code_details.startsWith("` + prefix + `")`
-	}
-	byPolicy := satisfies(details("rbac_access_denied") + " || " + details("ext_authz_denied") +
-		` || has(connection.termination_details) && connection.termination_details.startsWith("rbac_access_denied")`)
+	byPolicy := satisfies(detailsStart("rbac_access_denied") + " && !" + detailsStart(revokedDetails) + " || " +
+		detailsStart("ext_authz_denied"))
+	revoked := anyFilter(hasMetadata(present(true), false, closer.CheckFilter, closer.RevokedKey),
+		satisfies(detailsStart(revokedDetails)))
+	closedAsRevoked := stateStarts(closer.ReasonKey, closer.RevokedPeer)
 	open := counter("inbound_open_seconds_total", uint64(max(reportEvery/time.Second, 1)),
 		onlyTypes(tcpPeriodic, httpPeriodic), "peer", peer)
 	return counters{
 		listener: []*accesslogv3.AccessLog{
 			counter("inbound_connections_total", 1, nil, "peer", verified),
 			denial(verified, "plaintext", refusedPlaintext()), denial(verified, "certificate", refusedCertificate()),
-			denial(verified, "closed", satisfies(`"`+closer.ReasonKey+`" in filter_state`)),
+			denial(verified, "closed", satisfies(`"`+closer.ReasonKey+`" in filter_state && !`+closedAsRevoked)),
+			denial(verified, "revoked", satisfies(closedAsRevoked)),
 		},
 		http: []*accesslogv3.AccessLog{
 			counter("inbound_requests_total", 1, ended, "peer", peer, "code", "%RESPONSE_CODE%"),
-			denial(peer, "policy", byPolicy), denial(peer, "token", satisfies(details("jwt_authn_access_denied"))), open,
+			denial(peer, "policy", byPolicy), denial(peer, "revoked", revoked),
+			denial(peer, "token", satisfies(detailsStart("jwt_authn_access_denied"))), open,
 		},
-		tcp: []*accesslogv3.AccessLog{denial(peer, "policy", byPolicy), open},
+		tcp: []*accesslogv3.AccessLog{denial(peer, "policy", byPolicy), denial(peer, "revoked", revoked), open},
 	}
 }
 

@@ -16,6 +16,7 @@ import (
 
 // The agent closes a proxy's connection by an order, which names the connection's handle. It sends the orders as the
 // configuration of the WebAssembly filter closer.Filter, so each batch of orders is an ECDS update of that filter.
+// The orders to mark a connection reach closer.MarkFilter in the same way.
 
 const (
 	// closeDelay is how long orders are collected into one update of the filter.
@@ -24,9 +25,10 @@ const (
 	maxUnsent = 2 * time.Second
 )
 
-// closing holds a workload's orders to close connections. It is guarded by the workload's lock. An order that gets lost
-// is given again at the connection's next report, so nothing waits for an ACK.
-type closing struct {
+// orders holds a workload's orders for one filter. It is guarded by the workload's lock. An order that gets lost is
+// given again at the connection's next report, so nothing waits for an ACK.
+type orders struct {
+	name    string                 // of the filter
 	pending closer.Orders          // for the next update
 	handles map[closer.Handle]bool // those in pending; all streams of a connection have the same handle
 	taken   chan struct{}          // closed when pending becomes the filter
@@ -38,7 +40,7 @@ type closing struct {
 // is full it waits for the one after that, so that many orders cannot displace an earlier one.
 func (w *Workload) close(ctx context.Context, h closer.Handle, reason string) (bool, error) {
 	for {
-		fresh, full := w.order(h, reason)
+		fresh, full := w.order(&w.closing, h, reason)
 		if full == nil {
 			return fresh, nil
 		}
@@ -57,14 +59,13 @@ func Closer(w *Workload) func(_ context.Context, handle [12]byte, reason string)
 }
 
 // order adds an order to the next update. If that is full, it returns a channel that is closed when there is room.
-func (w *Workload) order(h closer.Handle, reason string) (fresh bool, full <-chan struct{}) {
+func (w *Workload) order(c *orders, h closer.Handle, reason string) (fresh bool, full <-chan struct{}) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	c := &w.closing
 	if c.handles == nil {
 		c.handles = map[closer.Handle]bool{}
 		c.taken = make(chan struct{})
-		time.AfterFunc(closeDelay, w.sendOrders)
+		time.AfterFunc(closeDelay, func() { w.sendOrders(c) })
 	}
 	if c.handles[h] {
 		return false, nil
@@ -78,23 +79,23 @@ func (w *Workload) order(h closer.Handle, reason string) (fresh bool, full <-cha
 
 // sendOrders makes the pending orders the filter's next version. It first gives each stream up to maxUnsent to get the
 // current version, whose orders would otherwise be lost.
-func (w *Workload) sendOrders() {
+func (w *Workload) sendOrders(c *orders) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if time.Since(w.closing.since) < maxUnsent && w.hasUnsentOrders() {
-		time.AfterFunc(closeDelay, w.sendOrders)
+	if time.Since(c.since) < maxUnsent && w.hasUnsentOrders(c) {
+		time.AfterFunc(closeDelay, func() { w.sendOrders(c) })
 		return
 	}
-	close(w.closing.taken)
-	w.closing = closing{filter: closerWith(w.closing.pending), since: time.Now()}
+	close(c.taken)
+	*c = orders{name: c.name, filter: filterWith(c.name, c.pending), since: time.Now()}
 	w.wake()
 }
 
 // hasUnsentOrders reports whether a stream has yet to get the current filter. mu is held.
-func (w *Workload) hasUnsentOrders() bool {
+func (w *Workload) hasUnsentOrders(c *orders) bool {
 	for _, p := range w.processes {
 		for sub := range p.streams {
-			if e := sub.Names[closer.Filter]; e != nil && e.Sent != w.closing.filter {
+			if e := sub.Names[c.name]; e != nil && e.Sent != c.filter {
 				return true
 			}
 		}
@@ -103,25 +104,29 @@ func (w *Workload) hasUnsentOrders() bool {
 }
 
 // resource returns the current version of the filter.
-func (c *closing) resource() *resource {
+func (c *orders) resource() *resource {
 	if c.filter == nil {
-		c.filter = closerWith(nil)
+		c.filter = filterWith(c.name, nil)
 	}
 	return c.filter
 }
 
-// closerWith returns the filter that closes connections, with some orders as its configuration.
-func closerWith(orders closer.Orders) *resource {
-	module := &corev3.DataSource{Specifier: &corev3.DataSource_InlineBytes{InlineBytes: closer.Module()}}
+// filterWith returns closer.Filter or closer.MarkFilter, with some orders as its configuration.
+func filterWith(name string, orders closer.Orders) *resource {
+	code, onFailure := closer.Module(), wasmv3.FailurePolicy_FAIL_CLOSED
+	if name == closer.MarkFilter {
+		code, onFailure = closer.Marker(), wasmv3.FailurePolicy_FAIL_OPEN
+	}
+	module := &corev3.DataSource{Specifier: &corev3.DataSource_InlineBytes{InlineBytes: code}}
 	// Encoding these messages cannot fail: their only text is constant.
 	configuration, _ := envoy.Pack(wrapperspb.Bytes(orders))
 	config, _ := envoy.Pack(&filterv3.Wasm{Config: &wasmv3.PluginConfig{
-		Name: closer.Filter, Configuration: configuration, FailurePolicy: wasmv3.FailurePolicy_FAIL_CLOSED,
+		Name: name, Configuration: configuration, FailurePolicy: onFailure,
 		Vm: &wasmv3.PluginConfig_VmConfig{VmConfig: &wasmv3.VmConfig{
 			Runtime: "envoy.wasm.runtime.v8",
 			Code:    &corev3.AsyncDataSource{Specifier: &corev3.AsyncDataSource_Local{Local: module}},
 		}},
 	}})
-	r, _ := pack(closer.Filter, scope{}, &corev3.TypedExtensionConfig{TypedConfig: config})
+	r, _ := pack(name, scope{}, &corev3.TypedExtensionConfig{TypedConfig: config})
 	return r
 }

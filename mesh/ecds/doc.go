@@ -12,6 +12,7 @@
 //	chancery.tcp.custom, .ext_authz, .audit, .deny, .allow           network filters, in this order
 //	chancery.tcp.precheck_deny, .precheck_allow                      only for the agent's own listeners
 //	chancery.tcp.close                                               closes connections; has no suffix
+//	chancery.tcp.mark                                                has them logged; only for the agent's own listeners
 //
 // A new filter applies only to new connections and requests. The package therefore also serves Envoy's access log
 // service, to which proxies report those that are open, and closes the ones that the policies now deny.
@@ -64,6 +65,14 @@
 //     has expired, or because a RequestAuthentication has changed, unless that now requires a token.
 //   - On a port whose Linkerd routes match headers, a request stays open while any route of the port admits its client.
 //   - A denied HTTP/2 stream closes its whole connection, with that client's other streams.
+//
+// # Dry runs
+//
+// The agent also reviews each open connection as if the workload's dry runs were enforced, and has the proxy log those
+// that it would close (dryrun.go). It does so separately for DENY policies, ALLOW policies and Linkerd's audit mode.
+// The line follows within about 25 s of a change of the policies, and every 10 minutes. A TCP connection gets one line
+// each time. An HTTP connection gets one or two for each of its open streams, since closing it would end them all.
+// If the agent stops between marking a connection and hiding the mark, the line repeats every 10 s until it is back.
 //
 // # Revoked certificates
 //

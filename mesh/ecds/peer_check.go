@@ -73,7 +73,9 @@ function envoy_on_request(handle)
   local info = handle:streamInfo()
   if info.drainConnectionUponCompletion then info:drainConnectionUponCompletion() end
   if answer == "refuse" then
-    handle:respond({[":status"] = "503", [unsentHeader] = "0"}, "the client's certificate is revoked\n")
+    local reason = "the client's certificate is revoked"
+    info:dynamicMetadata():set(filter, revokedKey, reason)
+    handle:respond({[":status"] = "503", [unsentHeader] = "0"}, reason)
   end
 end
 `
@@ -89,6 +91,7 @@ func checkFilter(l *closures.List) *resource {
 			envoy.DefaultAgentCluster,
 			"/"+checkService.ServiceName+"/Check", closer.HandleKey, closer.BeganKey, envoy.UnsentHeader,
 			max(l.StolenUntil.Unix(), 0))
+		constants += fmt.Sprintf("\nlocal filter, revokedKey = %q, %q", closer.CheckFilter, closer.RevokedKey)
 		lua.DefaultSourceCode = &corev3.DataSource{
 			Specifier: &corev3.DataSource_InlineString{InlineString: constants + checkScript},
 		}

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"time"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	"google.golang.org/protobuf/proto"
@@ -30,6 +31,10 @@ type policies struct {
 	effective *policy.Effective    // nil if no policies are known
 	budget    func(size int) error // see Workload.LimitCompiled; may be nil
 	history   history
+	arrived   time.Time
+
+	rehearsed  sync.Once // sets rehearsals
+	rehearsals []rehearsal
 
 	mu     sync.Mutex                     // guards all below
 	scopes map[scope]map[string]*resource // the compiled filters, by scope and filter name

@@ -67,6 +67,10 @@ type report struct {
 	age       time.Duration
 	received  bool // a TCP connection has passed data from the client
 
+	markHandle closer.Handle
+	markable   bool
+	mark       closer.Mark // only its Shown and Time
+
 	source, remote, destination netip.AddrPort
 	tls                         bool
 	serverName                  string
@@ -209,6 +213,10 @@ func (e *report) readState(r *wireReader, entry field) {
 	switch key {
 	case closer.HandleKey:
 		e.hasHandle = copy(e.handle[:], value) == len(e.handle) && len(value) == len(e.handle)
+	case closer.MarkHandleKey:
+		e.markable = copy(e.markHandle[:], value) == len(e.markHandle) && len(value) == len(e.markHandle)
+	case closer.MarkKey:
+		e.mark = closer.ParseMark(value)
 	case envoy.WaypointPeerKey:
 		e.caller.ID, _ = trust.ParseID(value)
 	case envoy.WaypointSourceKey:

@@ -126,6 +126,7 @@ func (v *reviewer) review(ctx context.Context, e *report, backlog bool) error {
 	o := e.open(v.in)
 	reason := p.reasonToClose(e, o, backlog)
 	if reason == "" {
+		v.workload.reviewDryRun(p, e, o)
 		return nil
 	}
 	if fresh, err := v.workload.close(ctx, e.handle, reason); !fresh {

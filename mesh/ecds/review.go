@@ -8,6 +8,8 @@ import (
 	"github.com/chancery-project/chancery/health/enforcement"
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/policy/wasm/closer"
+	"github.com/chancery-project/chancery/trust"
 )
 
 // This file decides on open connections, whose reports lack some attributes. It evaluates variants: copies of the
@@ -61,14 +63,21 @@ const whyUnevaluated = undecided + "they cannot be evaluated"
 // unknown attributes are, or if they have changed in a way that may deny it.
 func (p *policies) forbids(o *open) string {
 	if d := p.decide(variant{unknowns: o.unknown, http: o.Request != nil}, o.Query); d.Outcome == policy.Denied {
+		if d.Why != whyUnevaluated && p.revokes(o.Peer.ID, o) { // another rule may have matched first
+			return closer.RevokedPeer + "identity is revoked"
+		}
 		return reasonOf(d, o, p.effective)
 	}
-	// Clients would no longer accept this server's certificate.
-	asClient := policy.Query{Destination: o.Destination, Peer: policy.Peer{ID: o.local}}
-	if !o.local.IsZero() && p.decide(variant{part: revocations}, asClient).Outcome == policy.Denied {
+	if p.revokes(o.local, o) { // clients would no longer accept this server's certificate
 		return "the server's identity is revoked"
 	}
 	return p.mayForbid(o)
+}
+
+// revokes reports whether the identity of one end of a connection is revoked.
+func (p *policies) revokes(id trust.ID, o *open) bool {
+	asClient := policy.Query{Destination: o.Destination, Peer: policy.Peer{ID: id}}
+	return !id.IsZero() && p.decide(variant{part: revocations}, asClient).Outcome == policy.Denied
 }
 
 // testsRequests reports whether a decision can depend on a request's method, host, path or token.

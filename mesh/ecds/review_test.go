@@ -63,7 +63,7 @@ func TestOrdersAreBounded(t *testing.T) {
 	for orders.Add(closer.Handle{}, strings.Repeat("x", 1000)) {
 		n++
 	}
-	if size := len(closerWith(orders).Packed.GetValue()); n < 7000 || size > 3<<20 {
+	if size := len(filterWith(closer.Filter, orders).Packed.GetValue()); n < 7000 || size > 3<<20 {
 		t.Errorf("%d orders take %d bytes", n, size)
 	}
 }

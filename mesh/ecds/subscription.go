@@ -213,11 +213,13 @@ func (s *Server) compare(sub *subscription, latest *policies) xds.Diff {
 				s.wakes.Wait(&sub.closures, changed)
 			}
 			d.Offer(&e.Entry, s.checks.of(list))
-		case e.unknown && name != closer.Filter:
+		case e.unknown && name != closer.Filter && name != closer.MarkFilter:
 			d.Withdraw(&e.Entry, name)
 		case latest == nil: // nothing is sent before there are policies
-		case e.unknown: // closer.Filter
+		case name == closer.Filter:
 			d.Offer(&e.Entry, w.closing.resource())
+		case name == closer.MarkFilter:
+			d.Offer(&e.Entry, w.marking.resource())
 		default:
 			sub.offer(&d, name, latest)
 		}

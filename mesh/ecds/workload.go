@@ -10,6 +10,7 @@ import (
 	"github.com/chancery-project/chancery/internal/notify"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/envoy"
+	"github.com/chancery-project/chancery/policy/wasm/closer"
 	"github.com/chancery-project/chancery/sds/consumers"
 )
 
@@ -35,7 +36,8 @@ type Workload struct {
 	stateDue     bool           // an update of state is scheduled
 	stateChanged notify.Guarded // notified when state changes
 	waiting      *time.Timer    // for firstPoliciesTimeout
-	closing      closing
+	closing      orders
+	marking      orders
 
 	scheduled sync.Map // the handles of the connections that close later
 }
@@ -55,6 +57,7 @@ type Rejection struct{ Resource, Consumer, Why string }
 // NewWorkload returns a workload without policies.
 func NewWorkload(logger *slog.Logger) *Workload {
 	w := &Workload{logger: cmp.Or(logger, slog.New(slog.DiscardHandler)), processes: map[consumers.Process]*process{}}
+	w.closing.name, w.marking.name = closer.Filter, closer.MarkFilter
 	w.waiting = time.AfterFunc(firstPoliciesTimeout, func() {
 		w.mu.Lock()
 		defer w.mu.Unlock()
@@ -114,11 +117,12 @@ func (w *Workload) askedNow() map[scope]bool {
 func (w *Workload) set(next *policies) {
 	w.waiting.Stop()
 	next.number = 1
+	next.arrived = time.Now()
 	if w.policies != nil {
 		next.number = w.policies.number + 1
 		next.keep(w.policies, w.asked())
 		if w.policies.effective != nil {
-			next.history = next.history.after(w.policies.history, &update{number: next.number, arrived: time.Now()})
+			next.history = next.history.after(w.policies.history, &update{number: next.number, arrived: next.arrived})
 		}
 	}
 	w.policies = next

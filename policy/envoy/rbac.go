@@ -9,6 +9,7 @@ import (
 
 	rbacv3 "github.com/envoyproxy/go-control-plane/envoy/config/rbac/v3"
 
+	"github.com/chancery-project/chancery/health/enforcement"
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/policy"
 )
@@ -23,6 +24,10 @@ type writer struct {
 	direct bool
 }
 
+// RevokedRule starts the name of the rule that denies revoked identities. Envoy tries a filter's rules in the order of
+// their names, and this one precedes all others, so a revoked caller's denial always names it.
+const RevokedRule = "caller-is-revoked:"
+
 // RuleName returns the name of a rule's RBAC policy, ns[NAMESPACE]-policy[NAME]-rule[I]. The denial for an invalid
 // object of another kind includes the kind, so that it cannot replace a policy with the same name.
 func RuleName(ref policy.Ref, rule int) string {
@@ -30,7 +35,11 @@ func RuleName(ref policy.Ref, rule int) string {
 	if ref.Kind != "AuthorizationPolicy" {
 		kind = strings.ToLower(ref.Kind)
 	}
-	return "ns[" + ref.Namespace + "]-" + kind + "[" + ref.Name + "]-rule[" + strconv.Itoa(rule) + "]"
+	name := "ns[" + ref.Namespace + "]-" + kind + "[" + ref.Name + "]-rule[" + strconv.Itoa(rule) + "]"
+	if ref.Name == enforcement.RevokedPolicy {
+		return RevokedRule + name
+	}
+	return name
 }
 
 // addRules adds one RBAC policy per rule, each with a tree of permissions (the operation) and a tree of principals (the

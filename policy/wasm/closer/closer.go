@@ -4,7 +4,7 @@
 // clients it cannot tell apart before the handshake. So this WebAssembly filter gives each connection a handle, which
 // Envoy reports to the agent in an access log. The agent sends a new version of the filter whose configuration lists
 // handles. All versions share one VM on each worker thread, so the new one can close the connections of the earlier ones.
-// The filter sees no data.
+// The filter sees no data. A second filter, the marker, has connections logged in the same way.
 package closer
 
 import (
@@ -33,6 +33,14 @@ const (
 	// BeganKey is the filter state that it needs: when the connection began, in Unix seconds. BoundSuffix follows where
 	// BoundPeersLog is used.
 	BeganKey, BoundSuffix = "chancery.began", "b"
+)
+
+// Names by which a proxy tells a revocation from other denials.
+const (
+	// RevokedPeer starts the reason of each order that closes a connection because its peer is revoked.
+	RevokedPeer = "the peer's "
+	// RevokedKey is the key, in the dynamic metadata of CheckFilter, that says why it has refused a request.
+	RevokedKey = "reason"
 )
 
 // Keys of Envoy's filter state.
@@ -99,6 +107,19 @@ const (
 
 // Module returns the filter, for version 0.2.1 of the Proxy-Wasm ABI. Callers must not change it.
 var Module = sync.OnceValue(func() []byte {
+	names := []wasm.Segment{
+		{Address: handlePropertyAt, Data: []byte(handleProperty)},
+		{Address: reasonPropertyAt, Data: []byte(reasonProperty)},
+	}
+	return assemble(names, pages, 1, slices.Concat(
+		wasm.Drop(wasm.Call(setProperty, span(reasonPropertyAt, len(reasonProperty)),
+			wasm.Add(wasm.Get(orderOffset), wasm.Constant(ordersAt+reasonOffset)), reasonLength())),
+		wasm.Drop(wasm.Call(closeStream, wasm.Constant(downstream)))))
+})
+
+// assemble returns a module that runs carryOut for each order, with the order's connection selected. names are the
+// names of its properties, of which the first holds the handle. locals includes orderOffset.
+func assemble(names []wasm.Segment, pages, locals int, carryOut wasm.Code) []byte {
 	return wasm.Assemble(
 		[]wasm.Function{
 			randomGet:           {Module: "wasi_snapshot_preview1", Name: "random_get", Parameters: 2, Results: 1},
@@ -111,15 +132,12 @@ var Module = sync.OnceValue(func() []byte {
 			{Name: "proxy_abi_version_0_2_1"},
 			{Name: "proxy_on_context_create", Parameters: 2},
 			{Name: "proxy_on_memory_allocate", Parameters: 1, Results: 1, Body: wasm.Constant(ordersAt)},
-			{Name: "proxy_on_new_connection", Parameters: 1, Results: 1, Body: onNewConnection()},
-			{Name: "proxy_on_configure", Parameters: 2, Results: 1, Locals: 1, Body: onConfigure()},
+			{Name: "proxy_on_new_connection", Parameters: 1, Results: 1, Body: onNewConnection(names[0])},
+			{Name: "proxy_on_configure", Parameters: 2, Results: 1, Locals: locals, Body: onConfigure(carryOut)},
 		},
-		pages, []wasm.Segment{
-			{Address: handlePropertyAt, Data: []byte(handleProperty)},
-			{Address: reasonPropertyAt, Data: []byte(reasonProperty)},
-		},
+		pages, names,
 	)
-})
+}
 
 // word reads the four bytes at an address.
 func word(address int) wasm.Code { return wasm.LoadWord(address, wasm.Constant(0)) }
@@ -130,36 +148,38 @@ func span(address, size int) wasm.Code {
 }
 
 // onNewConnection stores the connection's handle. The VM's first connection draws the eight random bytes.
-func onNewConnection() wasm.Code {
+func onNewConnection(property wasm.Segment) wasm.Code {
 	const context = 0 // the parameter
 	return slices.Concat(
 		wasm.When(wasm.IsZero(wasm.Or(word(handleAt), word(handleAt+4))),
 			wasm.Drop(wasm.Call(randomGet, span(handleAt, contextOffset)))),
 		wasm.StoreWord(wasm.Constant(handleAt+contextOffset), wasm.Get(context)),
-		wasm.Drop(wasm.Call(setProperty, span(handlePropertyAt, len(handleProperty)), span(handleAt, len(Handle{})))),
+		wasm.Drop(wasm.Call(setProperty, span(property.Address, len(property.Data)), span(handleAt, len(Handle{})))),
 		wasm.Constant(actionContinue),
 	)
 }
 
+// orderOffset is the local of onConfigure with the offset of the current order. It starts at 0.
+const orderOffset = 2
+
+// reasonLength reads the length of the current order's reason.
+func reasonLength() wasm.Code { return wasm.Load(ordersAt+lengthOffset, wasm.Get(orderOffset)) }
+
 // onConfigure carries out the orders for this VM's connections that are still open.
-func onConfigure() wasm.Code {
-	const size, offset = 1, 2 // a parameter, and a local that starts at 0
-	field := func(at int) wasm.Code { return wasm.LoadWord(ordersAt+at, wasm.Get(offset)) }
-	length := wasm.Load(ordersAt+lengthOffset, wasm.Get(offset))
+func onConfigure(carryOut wasm.Code) wasm.Code {
+	const size = 1 // a parameter
+	field := func(at int) wasm.Code { return wasm.LoadWord(ordersAt+at, wasm.Get(orderOffset)) }
 	success := wasm.Constant(1)
 	return slices.Concat(
 		wasm.When(wasm.IsZero(wasm.Get(size)), wasm.Exit(success)),
 		wasm.When(wasm.Call(getBufferBytes, wasm.Constant(pluginConfiguration), wasm.Constant(0), wasm.Get(size),
 			wasm.Constant(resultAt), wasm.Constant(sizeAt)), wasm.Exit(success)),
-		// For each order with this VM's random bytes: select its connection, store the reason, and close it. A host
-		// function returns 0 on success.
-		wasm.While(wasm.Less(wasm.Get(offset), wasm.Get(size)),
+		// For each order with this VM's random bytes, select its connection. A host function returns 0 on success.
+		wasm.While(wasm.Less(wasm.Get(orderOffset), wasm.Get(size)),
 			wasm.When(wasm.And(wasm.Equal(field(0), word(handleAt)), wasm.Equal(field(4), word(handleAt+4))),
-				wasm.When(wasm.IsZero(wasm.Call(setEffectiveContext, field(contextOffset))),
-					wasm.Drop(wasm.Call(setProperty, span(reasonPropertyAt, len(reasonProperty)),
-						wasm.Add(wasm.Get(offset), wasm.Constant(ordersAt+reasonOffset)), length)),
-					wasm.Drop(wasm.Call(closeStream, wasm.Constant(downstream))))),
-			wasm.Set(offset, wasm.Add(wasm.Add(wasm.Get(offset), wasm.Constant(reasonOffset)), length))),
+				wasm.When(wasm.IsZero(wasm.Call(setEffectiveContext, field(contextOffset))), carryOut)),
+			wasm.Set(orderOffset,
+				wasm.Add(wasm.Add(wasm.Get(orderOffset), wasm.Constant(reasonOffset)), reasonLength()))),
 		success,
 	)
 }

@@ -20,6 +20,7 @@ func TestCluster(t *testing.T) {
 		scenarios["sample"] = testSample
 		scenarios["start"] = testStart
 		scenarios["repairs"] = testRepairs
+		scenarios["truth"] = testTruth
 	}
 	for name, test := range scenarios {
 		t.Run(name, func(t *testing.T) {

@@ -11,8 +11,9 @@ import (
 const Message = "closed a connection that was detected as TCP and carries HTTP, RTSP or a PROXY header; " +
 	"declare the port's protocol by its name or appProtocol in the Service"
 
-// property is the name under which Envoy stores each connection's state, so the module allocates nothing.
-const property = "chancery_http_guard"
+// StateProperty is the name under which Envoy stores each connection's state, so the module allocates nothing. A filter
+// before the guard can set it to Passed, which turns the guard off for that connection.
+const StateProperty, Passed = "chancery_http_guard", string(rune(isOther))
 
 // The module's memory, which is one page.
 const (
@@ -60,8 +61,8 @@ var Module = sync.OnceValue(func() []byte {
 			{Name: "proxy_on_downstream_data", Parameters: 3, Results: 1, Locals: 2, Body: onData()},
 		}, streamExports()...),
 		1, []wasm.Segment{
-			{Address: propertyAt, Data: []byte(property)}, {Address: messageAt, Data: []byte(Message)},
-			{Address: tableAt, Data: transitions()}, textSegment(),
+			{Address: propertyAt, Data: []byte(StateProperty)}, {Address: messageAt, Data: []byte(Message)},
+			automaton().Segment(tableAt), texts.Segment(),
 		},
 	)
 })
@@ -73,7 +74,7 @@ func onData() wasm.Code {
 	inBuffer := wasm.Remainder(wasm.Get(offset), wasm.Constant(bufferSize))
 	refuse := slices.Concat(wasm.Drop(wasm.Call(closeStream, wasm.Constant(downstream))),
 		wasm.Exit(wasm.Constant(actionPause)))
-	name := slices.Concat(wasm.Constant(propertyAt), wasm.Constant(len(property)))
+	name := slices.Concat(wasm.Constant(propertyAt), wasm.Constant(len(StateProperty)))
 	result := slices.Concat(wasm.Constant(resultAt), wasm.Constant(sizeAt))
 	return slices.Concat(
 		// Load the connection's state, if it has one. A host function returns 0 on success. A verdict is final.
@@ -85,8 +86,7 @@ func onData() wasm.Code {
 			wasm.When(wasm.IsZero(inBuffer),
 				wasm.When(wasm.Call(getBufferBytes, wasm.Constant(downstreamData), wasm.Get(offset), wasm.Constant(bufferSize),
 					result), refuse)),
-			wasm.Set(state,
-				wasm.Load(tableAt, wasm.Add(wasm.Multiply(wasm.Get(state), wasm.Constant(256)), wasm.Load(bufferAt, inBuffer)))),
+			wasm.Set(state, automaton().Next(tableAt, wasm.Get(state), wasm.Load(bufferAt, inBuffer))),
 			wasm.Set(offset, wasm.Add(wasm.Get(offset), wasm.Constant(1)))),
 		// Save the state for the next bytes, and close the connection if it carries HTTP.
 		wasm.Store(wasm.Constant(stateAt), wasm.Get(state)),

@@ -9,12 +9,16 @@ package httpguard
 import (
 	"slices"
 	"strings"
+	"sync"
+
+	"github.com/chancery-project/chancery/policy/wasm"
 )
 
 // scan is a state of the automaton that reads a client's first line. It holds no data back, so it needs neither a
 // buffer nor a timeout. HTTP servers are lenient in different ways, so it takes a line for a request if:
 //
-//   - its first word is one of methods;
+//   - its first word is one of methods, and a second word follows. Python serves "GET x" with the headers after it.
+//     STOMP starts with "CONNECT" alone, and NATS with "CONNECT {", which no HTTP server accepts without a version;
 //   - its first word is in upper case and its second is a path, "*" or a URL. Node.js serves such a line without a
 //     version, or with that of RTSP or ICE, and then reads further requests; or
 //   - its third or last word starts with "HTTP/", in any case.
@@ -31,6 +35,7 @@ type scan struct {
 	words     int    // that have begun, counted up to 4
 	inWord    bool   // the last byte was not white space
 	prefix    string // the current word, while it may become a method or version
+	method    string // after one of methods, until the next word: connect, or anyMethod
 	shape     shape
 	version   bool // the latest word starts with the version
 }
@@ -46,7 +51,8 @@ const (
 )
 
 const (
-	version = "HTTP/"
+	version            = "HTTP/"
+	connect, anyMethod = "CONNECT", "*"
 	// spaces separate words. The last six do so for servers that split the line as Latin-1 text.
 	spaces = " \t\r\n\v\f\x1c\x1d\x1e\x1f\x85\xa0"
 	// proxySignature starts version 2 of the PROXY protocol.
@@ -54,7 +60,7 @@ const (
 )
 
 // methods lacks OPTIONS, with which SIP also starts. PROXY starts version 1 of the PROXY protocol.
-var methods = []string{"GET", "HEAD", "POST", "PUT", "DELETE", "PATCH", "CONNECT", "TRACE", "PROXY"}
+var methods = []string{"GET", "HEAD", "POST", "PUT", "DELETE", "PATCH", connect, "TRACE", "PROXY"}
 
 // start is the state before the first byte.
 var start = scan{signature: proxySignature}
@@ -83,10 +89,14 @@ func (s scan) nextInLine(c byte) scan {
 		s.binary = true
 	case !space:
 		return s.nextInWord(c)
-	case s.words == 1 && slices.Contains(methods, s.prefix), c == '\n' && s.version:
+	case c == '\n' && s.version:
 		return scan{verdict: isHTTP}
 	case c == '\n' && s.words > 0:
 		return scan{verdict: isOther}
+	case s.words == 1 && s.prefix == connect:
+		s.method = connect
+	case s.words == 1 && slices.Contains(methods, s.prefix):
+		s.method = anyMethod
 	}
 	s.inWord = false
 	s.prefix = ""
@@ -96,6 +106,9 @@ func (s scan) nextInLine(c byte) scan {
 // nextInWord handles a byte of a word. It tracks whether the first word is one of methods, whether a later one starts
 // with the version, and the line's shape.
 func (s scan) nextInWord(c byte) scan {
+	if s.method == anyMethod || (s.method == connect && c != '{') {
+		return scan{verdict: isHTTP}
+	}
 	// matching is set while the word may still become a method or the version.
 	matching := s.prefix != ""
 	if !s.inWord {
@@ -163,19 +176,6 @@ func (s shape) next(word int, c byte) shape {
 	return noMatch
 }
 
-// transitions returns the automaton as a table: the state after byte c in state s is at s*256+c.
-func transitions() (table []byte) {
-	states := []scan{undecided: start, isHTTP: {verdict: isHTTP}, isOther: {verdict: isOther}}
-	for i := 0; i < len(states); i++ {
-		for c := range 256 {
-			next := states[i].next(byte(c))
-			n := slices.Index(states, next)
-			if n < 0 {
-				n = len(states)
-				states = append(states, next)
-			}
-			table = append(table, byte(n))
-		}
-	}
-	return table
-}
+var automaton = sync.OnceValue(func() *wasm.Automaton {
+	return wasm.NewAutomaton([]scan{undecided: start, isHTTP: {verdict: isHTTP}, isOther: {verdict: isOther}}, scan.next)
+})

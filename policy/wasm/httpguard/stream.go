@@ -12,12 +12,12 @@ import (
 //   - After a request for an upgrade, Envoy forwards all bytes unchecked. The filter holds them back until the
 //     application has switched protocols, because an application that declines would read them as further requests.
 //   - An application that ignores the method seems to accept CONNECT, so the tunnel must not start with a request.
-//   - It resets a stream instead of sending a response that is marked with ResetHeader.
+//   - It resets a stream instead of sending a request or a response that is marked with ResetHeader.
 //
 // It must come directly before the router. Filters share one buffer, so a later one could release what is held back.
 const (
-	// ResetHeader marks a response that stands for a closed connection. With the value Relay, an inbound filter leaves
-	// it to the client's proxy.
+	// ResetHeader marks a response that stands for a closed connection, or an outbound request that must get one. With
+	// the value Relay, an inbound filter leaves the response to the client's proxy.
 	ResetHeader = "x-chancery-reset"
 	Relay       = "relay"
 	// Outbound is the root ID of a filter in front of a client, which checks no tunnel and holds nothing back.
@@ -73,52 +73,30 @@ const (
 	streamProperty = "chancery_stream"
 )
 
-// texts are the strings that the filter passes to host functions.
-var texts = []string{
+var texts = wasm.Texts{Address: textsAt, All: []string{
 	streamProperty, "plugin_root_id", ":method", ":status", "upgrade", "content-length", "x-envoy-max-retries", "0",
 	"connection", ResetHeader, TunnelMessage,
-}
-
-func textSegment() wasm.Segment {
-	s := wasm.Segment{Address: textsAt}
-	for _, t := range texts {
-		s.Data = append(s.Data, t...)
-	}
-	return s
-}
-
-// text returns the address and size of one of texts.
-func text(s string) wasm.Code {
-	at := textsAt
-	for _, t := range texts[:slices.Index(texts, s)] {
-		at += len(t)
-	}
-	return slices.Concat(wasm.Constant(at), wasm.Constant(len(s)))
-}
-
-func equals(a wasm.Code, n int) wasm.Code       { return wasm.Equal(a, wasm.Constant(n)) }
-func word(at int) wasm.Code                     { return wasm.LoadWord(at, wasm.Constant(0)) }
-func setWord(at int, value wasm.Code) wasm.Code { return wasm.StoreWord(wasm.Constant(at), value) }
+}}
 
 var (
 	intoBuffer = slices.Concat(wasm.Constant(resultAt), wasm.Constant(sizeAt))
 	proceed    = wasm.Constant(actionContinue)
 	// An inbound filter has an empty root ID; see Outbound.
-	isInbound = slices.Concat(setWord(sizeAt, wasm.Constant(0)),
-		wasm.Drop(wasm.Call(getProperty, text("plugin_root_id"), intoBuffer)), wasm.IsZero(word(sizeAt)))
+	isInbound = slices.Concat(wasm.SetWord(sizeAt, wasm.Constant(0)),
+		wasm.Drop(wasm.Call(getProperty, texts.Of("plugin_root_id"), intoBuffer)), wasm.IsZero(wasm.Word(sizeAt)))
 )
 
 // hasHeader reads a header into the buffer, and yields whether it is present. A value that does not fit reads as empty.
 func hasHeader(headers int, name string) wasm.Code {
-	return slices.Concat(setWord(sizeAt, wasm.Constant(0)),
-		wasm.IsZero(equals(wasm.Call(getHeader, wasm.Constant(headers), text(name), intoBuffer), notFound)))
+	return slices.Concat(wasm.SetWord(sizeAt, wasm.Constant(0)),
+		wasm.IsZero(wasm.Is(wasm.Call(getHeader, wasm.Constant(headers), texts.Of(name), intoBuffer), notFound)))
 }
 
 // bufferIs yields whether the last result of a host function equals value.
 func bufferIs(value string) wasm.Code {
-	same := equals(word(sizeAt), len(value))
+	same := wasm.Is(wasm.Word(sizeAt), len(value))
 	for i, c := range []byte(value) {
-		same = wasm.And(same, equals(wasm.Load(bufferAt, wasm.Constant(i)), int(c)))
+		same = wasm.And(same, wasm.Is(wasm.Load(bufferAt, wasm.Constant(i)), int(c)))
 	}
 	return same
 }
@@ -130,31 +108,32 @@ func reset(stream int) wasm.Code {
 
 // saveState stores the stream's state. It resets the request if that fails.
 func saveState(mode int, number wasm.Code) wasm.Code {
-	return slices.Concat(setWord(modeAt, wasm.Constant(mode)), setWord(numberAt, number),
-		wasm.When(wasm.Call(setProperty, text(streamProperty), wasm.Constant(modeAt), wasm.Constant(streamStateSize)),
+	return slices.Concat(wasm.SetWord(modeAt, wasm.Constant(mode)), wasm.SetWord(numberAt, number),
+		wasm.When(wasm.Call(setProperty, texts.Of(streamProperty), wasm.Constant(modeAt), wasm.Constant(streamStateSize)),
 			reset(request)))
 }
 
 // loadState reads the state into the buffer, or ends the function if there is none.
 func loadState() wasm.Code {
-	return wasm.When(wasm.Call(getProperty, text(streamProperty), intoBuffer), wasm.Exit(proceed))
+	return wasm.When(wasm.Call(getProperty, texts.Of(streamProperty), intoBuffer), wasm.Exit(proceed))
 }
 
 // modeIs and savedNumber read the state that loadState has put into the buffer.
-func modeIs(mode int) wasm.Code { return equals(word(bufferAt), mode) }
-func savedNumber() wasm.Code    { return word(bufferAt + numberAt - modeAt) }
+func modeIs(mode int) wasm.Code { return wasm.Is(wasm.Word(bufferAt), mode) }
+func savedNumber() wasm.Code    { return wasm.Word(bufferAt + numberAt - modeAt) }
 
 // onRequestHeaders gives a state to an inbound request for an upgrade, and to an inbound CONNECT. It removes the
-// upgrade from a request that has a body.
+// upgrade from a request that has a body, and resets an outbound request that has ResetHeader.
 func onRequestHeaders() wasm.Code {
 	const length, i = 3, 4 // locals, which start at 0
 	const maxDigits = 9
-	more := wasm.Less(wasm.Get(i), word(sizeAt))
+	more := wasm.Less(wasm.Get(i), wasm.Word(sizeAt))
 	remove := func(name string) wasm.Code {
-		return wasm.Drop(wasm.Call(removeHeader, wasm.Constant(requestHeaders), text(name)))
+		return wasm.Drop(wasm.Call(removeHeader, wasm.Constant(requestHeaders), texts.Of(name)))
 	}
 	digit := wasm.Subtract(wasm.Load(bufferAt, wasm.Get(i)), wasm.Constant('0'))
 	return slices.Concat(
+		wasm.When(hasHeader(requestHeaders, ResetHeader), wasm.When(wasm.IsZero(isInbound), reset(request))),
 		wasm.When(hasHeader(requestHeaders, "upgrade"),
 			// Envoy has validated the length. If digits are left out, too little passes, never too much.
 			wasm.Drop(hasHeader(requestHeaders, "content-length")),
@@ -166,7 +145,7 @@ func onRequestHeaders() wasm.Code {
 			wasm.When(wasm.Get(length), remove("upgrade"), remove("connection")),
 			// A retry would send the shared buffer. So a client's proxy, which needs retries, holds nothing back.
 			wasm.When(wasm.IsZero(isInbound), wasm.Exit(proceed)),
-			wasm.When(wasm.Call(replaceHeader, wasm.Constant(requestHeaders), text("x-envoy-max-retries"), text("0")),
+			wasm.When(wasm.Call(replaceHeader, wasm.Constant(requestHeaders), texts.Of("x-envoy-max-retries"), texts.Of("0")),
 				reset(request)),
 			saveState(offered, wasm.Get(length)), wasm.Exit(proceed)),
 		wasm.Drop(hasHeader(requestHeaders, ":method")),
@@ -180,7 +159,7 @@ func onRequestHeaders() wasm.Code {
 func onRequestBody() wasm.Code {
 	const size, number, offset = 1, 3, 4 // a parameter, and two locals that start at 0
 	hold := wasm.Exit(wasm.Constant(actionWatermark))
-	is := func(v verdict) wasm.Code { return equals(wasm.Get(number), int(v)) }
+	is := func(v verdict) wasm.Code { return wasm.Is(wasm.Get(number), int(v)) }
 	inBuffer := wasm.Remainder(wasm.Get(offset), wasm.Constant(bufferSize))
 	return slices.Concat(
 		loadState(), wasm.Set(number, savedNumber()),
@@ -193,12 +172,11 @@ func onRequestBody() wasm.Code {
 			wasm.When(wasm.IsZero(inBuffer),
 				wasm.When(wasm.Call(getBufferBytes, wasm.Constant(requestBody), wasm.Get(offset), wasm.Constant(bufferSize),
 					intoBuffer), reset(request))),
-			wasm.Set(number,
-				wasm.Load(tableAt, wasm.Add(wasm.Multiply(wasm.Get(number), wasm.Constant(256)), wasm.Load(bufferAt, inBuffer)))),
+			wasm.Set(number, automaton().Next(tableAt, wasm.Get(number), wasm.Load(bufferAt, inBuffer))),
 			wasm.Set(offset, wasm.Add(wasm.Get(offset), wasm.Constant(1)))),
 		wasm.When(is(isOther), saveState(passing, wasm.Constant(0)), wasm.Exit(proceed)),
 		saveState(scanning, wasm.Get(number)),
-		wasm.When(is(isHTTP), wasm.Drop(wasm.Call(logMessage, wasm.Constant(levelWarn), text(TunnelMessage))),
+		wasm.When(is(isHTTP), wasm.Drop(wasm.Call(logMessage, wasm.Constant(levelWarn), texts.Of(TunnelMessage))),
 			reset(request)),
 		proceed,
 	)

@@ -61,6 +61,7 @@ func (p *Proxy) Bootstrap(socket string, admin Admin) ([]byte, error) {
 		Address: &corev3.Address_Pipe{Pipe: &corev3.Pipe{Path: socket}},
 	})
 	agent.TypedExtensionProtocolOptions = httpOptions(explicitHTTP2())
+	agent.PerConnectionBufferLimitBytes = nil // Envoy drops reports while the buffer is full
 	source := fromADS()
 	api := agentAPI(corev3.ApiConfigSource_DELTA_GRPC)
 	api.SetNodeOnFirstMessageOnly = true
@@ -73,7 +74,8 @@ func (p *Proxy) Bootstrap(socket string, admin Admin) ([]byte, error) {
 		StatsConfig:         smallHistograms,
 		LayeredRuntime:      runtimeFlags,
 		BootstrapExtensions: []*corev3.TypedExtensionConfig{
-			extension("envoy.bootstrap.internal_listener", &internalv3.InternalListener{}),
+			extension("envoy.bootstrap.internal_listener",
+				&internalv3.InternalListener{BufferSizeKb: wrapperspb.UInt32(bufferKiB)}),
 		},
 		// By default, Envoy keeps all memory that it has freed.
 		MemoryAllocatorManager: &bootstrapv3.MemoryAllocatorManager{BytesToRelease: 1 << 20},

@@ -75,6 +75,7 @@ func newCluster(name string, kind clusterv3.Cluster_DiscoveryType) *clusterv3.Cl
 	c := &clusterv3.Cluster{
 		Name: name, ClusterDiscoveryType: &clusterv3.Cluster_Type{Type: kind}, CircuitBreakers: noLimits,
 		TypedExtensionProtocolOptions: sameHTTPVersion(),
+		PerConnectionBufferLimitBytes: wrapperspb.UInt32(dialedKiB << 10),
 	}
 	if kind == clusterv3.Cluster_ORIGINAL_DST {
 		c.LbPolicy = clusterv3.Cluster_CLUSTER_PROVIDED

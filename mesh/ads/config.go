@@ -32,6 +32,9 @@ type proxyConfig struct {
 	modes    modeHistory
 	answered answers
 	outside  outsidePorts
+
+	inspection inspection
+	sockets    formerSockets
 	// usesPrecheck stays set after the last policy has gone, because removing chains would drain their connections.
 	usesPrecheck bool
 	// unsupported says what a waypoint cannot serve, or is empty.
@@ -48,6 +51,7 @@ func (c *proxyConfig) build(in *proxyInputs) *resources {
 	proxy := in.proxy
 	set := in.policies.Set()
 	c.usesPrecheck = c.usesPrecheck || restrictsAnyPort(set)
+	c.inspection.begin(c.accepted)
 	inbound := c.newInboundBuilder(in)
 	hosts := newNamedHosts(in, &c.outside)
 	if proxy.captured() {
@@ -73,7 +77,7 @@ func (c *proxyConfig) build(in *proxyInputs) *resources {
 			p = portOf(d.For(in.client), out.Port)
 		}
 		to := fixedCluster(clusterName(out.Destination, out.Port))
-		r.addReachable(outboundListener(out.Listen, to, p, proxy.logLevel()))
+		r.addExplicit(out.Listen, to, p, proxy.logLevel())
 	}
 	hosts.addForwarding(r)
 	if port := in.egressPort(); port != 0 {
@@ -102,6 +106,8 @@ func (c *proxyConfig) build(in *proxyInputs) *resources {
 	addPeerReports(proxy, r)
 	addOutsideReports(in, r)
 	inbound.precheck.addTo(r)
+	c.sockets.keepIn(r)
+	c.inspection.mark(r)
 	c.answered.mark(r)
 	r.markListeners()
 	return r
@@ -113,8 +119,9 @@ func (c *proxyConfig) newInboundBuilder(in *proxyInputs) *inboundBuilder {
 	filters := &inboundFilters{set: set, edge: edge, waypoint: in.proxy.Waypoint, logs: newInboundLogger(in)}
 	return &inboundBuilder{
 		proxy: in.proxy, trust: in.trust, declaredProtocols: in.declaredProtocols, filters: filters,
-		selector: &chainSelector{set: set, edge: edge, modes: &c.modes, answered: &c.answered},
-		precheck: &precheckBuilder{proxy: in.proxy, filters: filters, used: c.usesPrecheck},
+		inspection: &c.inspection,
+		selector:   &chainSelector{set: set, edge: edge, modes: &c.modes, answered: &c.answered},
+		precheck:   &precheckBuilder{proxy: in.proxy, filters: filters, used: c.usesPrecheck},
 	}
 }
 
@@ -130,6 +137,11 @@ func (r *resources) addClusters(all ...*clusterv3.Cluster) {
 // addReachable adds a listener whose clients may be outside the pod.
 func (r *resources) addReachable(l *listenerv3.Listener) {
 	l.SocketOptions = peerOptions()
+	r.addListener(l)
+}
+
+func (r *resources) addListener(l *listenerv3.Listener) {
+	l.PerConnectionBufferLimitBytes = bufferLimit
 	r.listeners = append(r.listeners, newResource(l.Name, l))
 }
 

@@ -160,6 +160,9 @@ func (d *demand) refresh(in *proxyInputs, config *proxyConfig, style *style, dif
 	rebuild := func(t *dialTarget, from source, rejection string) {
 		old := t.current()
 		d.count(t, -1)
+		if t.from.vacates(from.match) {
+			t.vacated = time.Now()
+		}
 		t.from = from
 		t.rejection = rejection
 		t.pin.client = in.name

@@ -185,7 +185,8 @@ type usageReports struct {
 }
 
 // StreamAccessLogs receives the reports that concern a proxy's ADS stream: addresses in use, open connections to the
-// outside, and the protocols that the application answers. Each worker thread of a proxy has a stream of its own.
+// outside, dropped connections, and the protocols that the application answers. Each worker thread of a proxy has a
+// stream of its own.
 func (u *usageReports) StreamAccessLogs(conn alsv3.AccessLogService_StreamAccessLogsServer) error {
 	ctx := conn.Context()
 	if u.other != nil && len(metadata.ValueFromIncomingContext(ctx, usageLogName)) == 0 {
@@ -206,6 +207,8 @@ func (u *usageReports) StreamAccessLogs(conn alsv3.AccessLogService_StreamAccess
 		take = u.server.reviewOutside
 	case answersLogName:
 		take = u.server.takeAnswer
+	case droppedLogName:
+		take = u.server.takeDropped
 	case othersLogName:
 		take = u.server.takeOther
 	}

@@ -67,24 +67,29 @@ func (b *dispatchBuilder) addTo(r *resources) {
 	listeners := innerListeners(b.proxy.logLevel(), b.egress)
 	for _, p := range b.outside.namedPorts() {
 		name := byNameListener(p.number)
-		listeners = append(listeners, makeInternal(b.hosts.listener(p), name))
+		listeners = append(listeners, b.hosts.listeners(p)...)
 		r.clusters = append(r.clusters, newResource(name, outsideHop(name, name, p.others, "")))
+		reading := readingHop(p.number, p.others, "")
+		r.clusters = append(r.clusters, newResource(reading.Name, reading))
 	}
-	for _, l := range append(listeners, b.listener()) {
-		r.listeners = append(r.listeners, newResource(l.Name, l))
+	for _, l := range listeners {
+		r.addListener(l)
 	}
+	r.addListener(b.listener())
 }
 
 // byNameListener names the internal listener for a port of destinations that are dialed by name, and its cluster.
 func byNameListener(port uint16) string { return fmt.Sprint(byNamePrefix, port) }
 
-// listener returns the listener for captured connections. Changes of the mesh affect only its matcher.
+// listener returns the listener for captured connections. Changes of the mesh affect only its matcher. Its clients are
+// inside the pod, but it needs keepalive too: the kernel forgets the redirect of a connection without packets, after a
+// minute if it is half-closed.
 func (b *dispatchBuilder) listener() *listenerv3.Listener {
 	logs := b.proxy.logLevel().outbound()
 	l := &listenerv3.Listener{
 		Name: captureListener, Address: addressOf(netip.AddrPortFrom(loopback, OutboundPort)),
-		TrafficDirection: corev3.TrafficDirection_OUTBOUND,
-		ListenerFilters:  []*listenerv3.ListenerFilter{originalDestination()},
+		TrafficDirection: corev3.TrafficDirection_OUTBOUND, SocketOptions: localOptions(),
+		ListenerFilters: []*listenerv3.ListenerFilter{originalDestination()},
 		FilterChains: []*listenerv3.FilterChain{
 			b.onDemandChain(),
 			{Name: byNameChain, Filters: hopFilters(byNameChain+"|%DOWNSTREAM_LOCAL_PORT%",
@@ -182,14 +187,6 @@ var usageLog = func() proto.Message {
 func waitForCluster(p *tcpproxyv3.TcpProxy) *tcpproxyv3.TcpProxy {
 	p.OnDemand = &tcpproxyv3.TcpProxy_OnDemand{OdcdsConfig: lookups, Timeout: durationpb.New(lookupTimeout)}
 	return p
-}
-
-// hopFilters returns the filters of a proxy whose cluster is given by a format string, and may lead to an internal
-// listener. That listener sees the address that was dialed.
-func hopFilters(cluster string, p *tcpproxyv3.TcpProxy) []*listenerv3.Filter {
-	local := filterState("envoy.filters.listener.original_dst.local_ip", dialedAddress)
-	local.SharedWithUpstream = statev3.FilterStateValue_ONCE
-	return []*listenerv3.Filter{selectCluster(cluster, local), networkFilter("tcp", p)}
 }
 
 // selectCluster returns a filter that overrides the cluster of the TCP proxy after it.

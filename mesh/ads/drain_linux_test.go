@@ -15,6 +15,8 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/chancery-project/chancery/mesh"
 	"github.com/chancery-project/chancery/mesh/ads"
 	"github.com/chancery-project/chancery/mesh/inject/drain"
@@ -43,7 +45,7 @@ func getOn(t *testing.T, c net.Conn, path string, headers ...string) *http.Respo
 }
 
 func TestShutdownLosesNothing(t *testing.T) {
-	// More than a client's socket takes, and less than Envoy buffers, so that the application can finish and exit.
+	// More than a client's socket takes. The application's own socket takes it all, so that it can finish and exit.
 	const size, filePort, tcpPort = 700_000, 7020, 7021
 	withPodPair(t, func(t *testing.T, w *podPair) {
 		c := w.client
@@ -59,17 +61,17 @@ func TestShutdownLosesNothing(t *testing.T) {
 				written.Done()
 			}
 		})
-		go app.Serve(w.web.listen(filePort))
-		go app.Serve(w.web.listen(tcpPort))
+		for _, port := range []int{filePort, tcpPort} {
+			l := w.web.listen(port)
+			must(t, pkitest.Must(l.(*net.TCPListener).SyscallConn()).Control(func(fd uintptr) {
+				must(t, unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_SNDBUFFORCE, size))
+			}))
+			go app.Serve(l)
+		}
 		go new(scripted).serve(w.web.listen(scriptedPort))
 		put(w.table, service("web", 1, port(80, mesh.HTTP, web(filePort, true)), port(82, mesh.TCP, web(tcpPort, true)),
 			port(81, mesh.HTTP, mesh.Endpoint{Address: "127.0.0.1", Port: scriptedPort})))
 		w.web.ip("route add default via " + clientIP)
-		for _, p := range []*pod{c, w.web} { // or the kernel takes a whole response, and Envoy buffers none
-			must(t, p.inside(func() error {
-				return os.WriteFile("/proc/sys/net/ipv4/tcp_wmem", []byte("4096 16384 65536"), 0)
-			}))
-		}
 		w.startCaptured()
 		address := fmt.Sprint(webIP, ":", filePort)
 		open := func(p *pod, uid int, address string) net.Conn {

@@ -67,13 +67,11 @@ func (e *egressBuilder) addTo(r *resources, port uint16) {
 	r.addReachable(l)
 }
 
-// chain returns a backend's chain. Envoy ignores its match, because the listener has a matcher, but removing it
-// would drain the chain.
+// chain returns a backend's chain.
 func (e *egressBuilder) chain(b *mesh.Backend, cluster string, report bool) *listenerv3.FilterChain {
-	chain := func(name string, filters ...*listenerv3.Filter) *listenerv3.FilterChain {
+	chain := func(filters ...*listenerv3.Filter) *listenerv3.FilterChain {
 		return &listenerv3.FilterChain{
-			Name: name, Filters: filters, FilterChainMatch: &listenerv3.FilterChainMatch{ServerNames: []string{b.SNI()}},
-			TransportSocket: meshServer(e.trust, e.proxy.clientRoots()),
+			Name: b.Name, Filters: filters, TransportSocket: meshServer(e.trust, e.proxy.clientRoots()),
 		}
 	}
 	stats := "egress_" + strings.ReplaceAll(b.Name, ".", "_")
@@ -81,18 +79,17 @@ func (e *egressBuilder) chain(b *mesh.Backend, cluster string, report bool) *lis
 	rules, shadow := egressAccess(b, report)
 	closeDenied := networkFilter("rbac", &tcprbacv3.RBAC{StatPrefix: stats + ".", Rules: rules, ShadowRules: shadow})
 	if b.Protocol == mesh.TCP {
-		return chain(b.Name, closeDenied, networkFilter("tcp", tcpProxy(stats, cluster, logs)))
+		return chain(closeDenied, networkFilter("tcp", tcpProxy(stats, cluster, logs)))
 	}
 	nobody := &httprbacv3.RBAC{Rules: &rbacv3.RBAC{Action: rbacv3.RBAC_ALLOW}} // for a backend that has lost its routes
 	m := httpProxy(stats, cluster, logs, httpFilter("rbac", nobody))
 	trustClients(m, localWindow)
 	setEarly(m, "cluster", clusterHeader, cluster)
 	m.RouteSpecifier = routesFromAgent(egressPrefix)
-	name := b.Name + "|-2" // another name would drain the chain
 	if b.CloseDenied {
-		return chain(name, closeDenied, networkFilter("http", m))
+		return chain(closeDenied, networkFilter("http", m))
 	}
-	return chain(name, networkFilter("http", m))
+	return chain(networkFilter("http", m))
 }
 
 // routes returns the routes of all HTTP backends, each with its permissions. Those are not in the filter chains,

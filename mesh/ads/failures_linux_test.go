@@ -236,14 +236,15 @@ type link struct {
 // openLinks starts the proxies, and opens a connection of each kind that leaves or enters a pod. The applications use
 // no keepalive of their own.
 func (w *podPair) openLinks(t *testing.T) func() []link {
-	const tcpPort, upgradePort, plainPort = 7030, 7031, barePort + 1
+	const tcpPort, upgradePort, hostsPort, plainPort = 7030, 7031, 7032, barePort + 1
 	w.web.ip("route add local " + publicIP + " dev lo")
 	put(w.table, service("web", 1, port(80, mesh.TCP, web(tcpPort, true)), port(81, mesh.HTTP, web(upgradePort, true)),
 		port(82, mesh.Unknown, web(tcpPort, true))))
 	putPod(w.table, &mesh.Pod{Identities: []string{id("web")}, Except: []uint16{plainPort}})
-	setPassthrough(w.table, true)
+	put(w.table, originating(opened("api.test", hostsPort, mesh.HTTP), mesh.TLS{Mode: mesh.Simple}))
+	setEgress(w.table, true)
 	listeners := map[int]net.Listener{}
-	for _, port := range []int{tcpPort, upgradePort, plainPort} {
+	for _, port := range []int{tcpPort, upgradePort, hostsPort, plainPort} {
 		listeners[port] = w.web.listen(port)
 	}
 	w.web.ip("addr add 192.0.2.11/32 dev eth0")
@@ -257,6 +258,7 @@ func (w *podPair) openLinks(t *testing.T) func() []link {
 			{"detected", "10.96.0.1:82", tcpPort},
 			{"pod over IPv6", "[fd00::2]:7030", tcpPort}, {"plaintext", webIP + ":9081", plainPort},
 			{"private address", "192.0.2.11:7030", tcpPort}, {"public address", publicIP + ":7030", tcpPort},
+			{"port with named hosts", publicIP + ":7032", hostsPort},
 		} {
 			l := link{name: kind.name, client: pkitest.Must(w.client.dial(captured, kind.address))}
 			request := "\x00\n"
@@ -281,11 +283,12 @@ func (w *podPair) openLinks(t *testing.T) func() []link {
 	}
 }
 
-func TestEverySocketBetweenPodsIsProbed(t *testing.T) {
+// A proxy has two sockets for each link, of which one leads to its application.
+func TestEverySocketIsProbed(t *testing.T) {
 	withPodPair(t, func(t *testing.T, w *podPair) {
 		links := w.openLinks(t)()
 		for _, p := range []*pod{w.client, w.web} {
-			p.expect("the proxy's sockets with a keepalive timer", fmt.Sprint(len(links)), func() string {
+			p.expect("the proxy's sockets with a keepalive timer", fmt.Sprint(2*len(links)), func() string {
 				probed := 0
 				for _, table := range []string{"tcp", "tcp6"} {
 					data := pkitest.Must(os.ReadFile(fmt.Sprintf("/proc/%d/net/%s", p.envoy.PID(), table)))
@@ -303,32 +306,38 @@ func TestEverySocketBetweenPodsIsProbed(t *testing.T) {
 	})
 }
 
-// TestDeadPeersEndConnections cuts the link between two pods, so that each is the other's dead peer.
+// cutLink makes each pod the other's dead peer, until the returned function is called.
+func (w *podPair) cutLink() (mend func()) {
+	neighbors := func(command, rest string) {
+		for p, peers := range map[*pod][]string{w.client: {webIP, "fd00::2", "192.0.2.11"}, w.web: {clientIP, "fd00::1"}} {
+			for _, ip := range peers {
+				p.ip("neigh " + command + " " + ip + " dev eth0" + rest)
+			}
+		}
+	}
+	neighbors("replace", " lladdr 02:00:00:00:00:01")
+	return func() { neighbors("del", "") }
+}
+
+// Unacknowledged data finds a dead peer within a minute. Without data, the proxy's probes find it within three.
 func TestDeadPeersEndConnections(t *testing.T) {
 	if !process.Full() {
-		t.Skip("takes a minute; set CHANCERY_FULL=1")
+		t.Skip("takes three minutes; set CHANCERY_FULL=1")
 	}
 	withPodPair(t, func(t *testing.T, w *podPair) {
 		open := w.openLinks(t)
-		// How long after the cut the applications write. The second is just before the last keepalive probe.
-		writes := map[time.Duration][]link{}
+		// How long after the cut the applications write.
+		writes := map[time.Duration][]link{time.Hour: open()}
 		if capture.HasMaxRTO() { // otherwise it is up to the installer of the capture rules
-			writes[0], writes[26*time.Second] = open(), open()
+			writes[0], writes[50*time.Second] = open(), open()
 		}
-		writes[time.Hour] = open()
-		for p, peers := range map[*pod][]string{
-			w.client: {webIP, "fd00::2", "192.0.2.11"}, w.web: {clientIP, "fd00::1"},
-		} {
-			for _, ip := range peers {
-				p.ip("neigh replace " + ip + " lladdr 02:00:00:00:00:01 dev eth0")
-			}
-		}
+		w.cutLink()
 		cut := time.Now()
 		var wg sync.WaitGroup
 		for delay, links := range writes {
 			for _, l := range links {
 				for side, conn := range map[string]net.Conn{"client": l.client, "server": l.server} {
-					conn.SetDeadline(cut.Add(time.Minute))
+					conn.SetDeadline(cut.Add(min(delay+time.Minute, 3*time.Minute)))
 					defer time.AfterFunc(delay, func() { io.WriteString(conn, "anyone?\n") }).Stop()
 					wg.Go(func() {
 						if _, err := io.Copy(io.Discard, conn); os.IsTimeout(err) {
@@ -341,6 +350,46 @@ func TestDeadPeersEndConnections(t *testing.T) {
 		wg.Wait()
 		t.Logf("the last connection ended after %v", time.Since(cut).Round(time.Second))
 	})
+}
+
+// The outage also lasts twice as long as the kernel remembers the redirect of a silent, half-closed connection.
+func TestIdleAndHalfClosedConnectionsSurviveAnOutage(t *testing.T) {
+	if !process.Full() {
+		t.Skip("takes over two minutes; set CHANCERY_FULL=1")
+	}
+	withPodPair(t, func(t *testing.T, w *podPair) {
+		open := w.openLinks(t)
+		isUpgrade := func(l link) bool { return l.name == "upgrade" } // Envoy's HTTP/1 knows no half-close
+		all := open()
+		for _, l := range slices.DeleteFunc(open(), isUpgrade) {
+			all = append(all, link{l.name + ", closed by the client", halfClose(t, l.client, l.server), l.server})
+		}
+		for _, l := range slices.DeleteFunc(open(), isUpgrade) {
+			all = append(all, link{l.name + ", closed by the server", halfClose(t, l.server, l.client), l.client})
+		}
+		mend := w.cutLink()
+		time.Sleep(2 * time.Minute)
+		mend()
+		for _, l := range all {
+			l.server.SetDeadline(time.Time{})
+			io.WriteString(l.server, "late\n")
+			if got := readLine(l.client); got != "late" {
+				t.Errorf("%s: got %q", l.name, got)
+			}
+			l.client.Close()
+			l.server.Close()
+		}
+		w.expectNoConnections()
+	})
+}
+
+// halfClose ends what one side sends, waits until the other has seen that, and returns the first.
+func halfClose(t *testing.T, conn, other net.Conn) net.Conn {
+	must(t, conn.(*net.TCPConn).CloseWrite())
+	if got := readLine(other); got != "closed" {
+		t.Fatalf("after a half-close: %q", got)
+	}
+	return conn
 }
 
 // A peer that is alive keeps its connection, however long it is idle or does not read.

@@ -3,7 +3,6 @@ package ads
 import (
 	"slices"
 	"sync"
-	"time"
 
 	accesslogv3 "github.com/envoyproxy/go-control-plane/envoy/config/accesslog/v3"
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
@@ -14,16 +13,18 @@ import (
 	inspecttlsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/listener/tls_inspector/v3"
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 	tcpproxyv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/tcp_proxy/v3"
+	typev3 "github.com/envoyproxy/go-control-plane/envoy/type/v3"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/chancery-project/chancery/policy/envoy"
+	"github.com/chancery-project/chancery/policy/wasm/hop"
 )
 
 // detectFor is how long a listener waits for a client's first bytes, before it assumes that the server speaks first.
 // Security does not depend on it; see httpGuard.
-const detectFor = time.Second
+const detectFor = hop.Delay
 
 var (
 	originalDestination = sync.OnceValue(func() *listenerv3.ListenerFilter {
@@ -59,6 +60,24 @@ func listenerFilter(name string, m proto.Message) *listenerv3.ListenerFilter {
 	return &listenerv3.ListenerFilter{
 		Name: name, ConfigType: &listenerv3.ListenerFilter_TypedConfig{TypedConfig: pack(m)},
 	}
+}
+
+type predicate = listenerv3.ListenerFilterChainMatchPredicate
+
+// onPorts returns the condition of a listener filter that one of some ports was dialed, or nil without ports.
+func onPorts(ports []uint16) *predicate {
+	if len(ports) == 0 {
+		return nil
+	}
+	listed := new(listenerv3.ListenerFilterChainMatchPredicate_MatchSet)
+	for _, port := range slices.Concat(ports, ports[:1]) { // a set needs two rules
+		listed.Rules = append(listed.Rules, &predicate{
+			Rule: &listenerv3.ListenerFilterChainMatchPredicate_DestinationPortRange{
+				DestinationPortRange: &typev3.Int32Range{Start: int32(port), End: int32(port) + 1},
+			},
+		})
+	}
+	return &predicate{Rule: &listenerv3.ListenerFilterChainMatchPredicate_OrMatch{OrMatch: listed}}
 }
 
 func networkFilter(name string, m proto.Message) *listenerv3.Filter {

@@ -92,9 +92,12 @@ func guardOnlyUpgrades(m *hcmv3.HttpConnectionManager) {
 // routesTo returns the routes to a cluster, which is the pod's own application or has endpoints to choose from.
 func routesTo(cluster string, application bool) *hcmv3.HttpConnectionManager_RouteConfig {
 	route := func(match *routev3.RouteMatch, retry *routev3.RetryPolicy) *routev3.Route {
-		return &routev3.Route{Match: match, Action: &routev3.Route_Route{Route: &routev3.RouteAction{
+		action := &routev3.RouteAction{
 			ClusterSpecifier: &routev3.RouteAction_Cluster{Cluster: cluster}, Timeout: noTimeout, RetryPolicy: retry,
-		}}}
+		}
+		return &routev3.Route{
+			Match: match, Action: &routev3.Route_Route{Route: action}, RequestBodyBufferLimit: wrapperspb.UInt64(retryBytes),
+		}
 	}
 	paths := &routev3.RouteMatch{PathSpecifier: &routev3.RouteMatch_Prefix{Prefix: "/"}}
 	connect := &routev3.RouteMatch{PathSpecifier: &routev3.RouteMatch_ConnectMatcher_{
@@ -130,6 +133,7 @@ func toApplication(c *clusterv3.Cluster) *clusterv3.Cluster {
 	c.TypedExtensionProtocolOptions = upstreamHTTP(
 		pooledHTTP2(localWindow, pooledStreams), durationpb.New(applicationIdle))
 	c.ConnectTimeout = durationpb.New(applicationConnect)
+	c.UpstreamBindConfig = &corev3.BindConfig{SocketOptions: slices.Clip(localOptions())}
 	return c
 }
 
@@ -250,7 +254,6 @@ var (
 // failed connection attempt, UC for a closed connection and UR for a reset stream.
 func markReset(condition, value string, flags ...string) *hcmv3.ResponseMapper {
 	applies := satisfies(condition + " && !upstream.transport_failure_reason.contains('TLS')")
-	applies.GetExtensionFilter().Name = "cel" // another name would drain the chain
 	return &hcmv3.ResponseMapper{
 		Filter: allFilters(flagged(flags...), applies),
 		HeadersToAdd: []*corev3.HeaderValueOption{

@@ -13,6 +13,7 @@ import (
 	tlsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/tls/v3"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/mesh"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/wasm/closer"
@@ -41,6 +42,7 @@ type inboundBuilder struct {
 	selector          *chainSelector
 	filters           *inboundFilters
 	precheck          *precheckBuilder
+	inspection        *inspection
 }
 
 // captured returns the listener for all of the pod's ports. Connections must not be handed to other listeners
@@ -65,7 +67,9 @@ func (b *inboundBuilder) captured() *listenerv3.Listener {
 	for _, port := range []int{AdminPort, OutboundPort, InboundPort} { // they would lead back to the proxy
 		cases[strconv.Itoa(port)] = useChain(noChain)
 	}
-	l := b.listener(netip.AddrPortFrom(netip.IPv4Unspecified(), InboundPort), inboundCluster, "", plaintext)
+	address := netip.AddrPortFrom(netip.IPv4Unspecified(), InboundPort)
+	opaque := collect.Filter(ports, func(port uint16) bool { return b.selector.hasOneChain(port, declared[port]) })
+	l := b.listener(address, inboundCluster, "", plaintext, opaque)
 	l.FilterChainMatcher = byValue(input("port", &inputsv3.DestinationPortInput{}), cases, others)
 	readProxyProtocolOn(l, b.selector.edge.ProxyProtocol)
 	l.ListenerFilters = slices.Insert(l.ListenerFilters, 0, originalDestination())
@@ -80,7 +84,11 @@ func (b *inboundBuilder) explicit(in Inbound, cluster string) *listenerv3.Listen
 	if declared == mesh.Unknown {
 		declared = b.declaredProtocols()[in.Listen.Port()]
 	}
-	l := b.listener(in.Listen, cluster, fmt.Sprint("@", in.Port), mode != policy.Strict)
+	var opaque []uint16
+	if b.selector.hasOneChain(in.Port, declared) {
+		opaque = []uint16{in.Listen.Port()}
+	}
+	l := b.listener(in.Listen, cluster, fmt.Sprint("@", in.Port), mode != policy.Strict, opaque)
 	l.FilterChainMatcher = b.selector.portMatcher(in.Port, in.Listen.Port(), declared)
 	if slices.Contains(b.selector.edge.ProxyProtocol, in.Port) {
 		l.ListenerFilters = slices.Insert(l.ListenerFilters, 0, proxyProtocol())
@@ -90,13 +98,16 @@ func (b *inboundBuilder) explicit(in Inbound, cluster string) *listenerv3.Listen
 
 // listener returns a listener without its matcher. scope is the suffix of its ECDS names: "@8080" for the
 // explicit listener of port 8080, and "" for captured traffic. Without plaintext, it lacks the plaintext chains, so
-// that Envoy drains their connections.
-func (b *inboundBuilder) listener(address netip.AddrPort, cluster, scope string, plaintext bool) *listenerv3.Listener {
+// that Envoy drains their connections. opaque are the dialed ports that need no inspectors.
+func (b *inboundBuilder) listener(
+	address netip.AddrPort, cluster, scope string, plaintext bool, opaque []uint16,
+) *listenerv3.Listener {
 	l := &listenerv3.Listener{
 		Name: "inbound|" + address.String(), Address: addressOf(address),
-		TrafficDirection: corev3.TrafficDirection_INBOUND, AccessLog: b.filters.logs.refusalLogs(),
+		TrafficDirection: corev3.TrafficDirection_INBOUND,
+		AccessLog:        append(b.filters.logs.refusalLogs(), droppedLogs(b.filters.logs)...),
 	}
-	detect(l, tlsInspector(), httpInspector())
+	b.inspection.addTo(l, opaque)
 	l.ListenerFilters = append(l.ListenerFilters, markPrompt())
 	application := dialedAddress
 	if scope != "" {
@@ -104,7 +115,7 @@ func (b *inboundBuilder) listener(address netip.AddrPort, cluster, scope string,
 	}
 	addHTTP := func(name string, socket *corev3.TransportSocket) {
 		chain := &listenerv3.FilterChain{
-			Name: b.selector.httpChain(name), Filters: b.filters.http(name, cluster, scope), TransportSocket: socket,
+			Name: name, Filters: b.filters.http(name, cluster, scope), TransportSocket: socket,
 		}
 		l.FilterChains = append(l.FilterChains, chain, reportingAnswers(chain))
 	}
@@ -152,7 +163,7 @@ func (b *inboundBuilder) terminatingChain(cluster, scope string) *listenerv3.Fil
 		})
 	}
 	return &listenerv3.FilterChain{
-		Name: b.selector.httpChain(httpsChain), Filters: b.filters.http(httpsChain, cluster, scope),
+		Name: httpsChain, Filters: b.filters.http(httpsChain, cluster, scope),
 		TransportSocket:               tlsSocket(&tlsv3.DownstreamTlsContext{CommonTlsContext: c}),
 		TransportSocketConnectTimeout: durationpb.New(closer.HandshakeTimeout),
 	}

@@ -2,9 +2,7 @@ package ads
 
 import (
 	"context"
-	"fmt"
 	"sync"
-	"time"
 
 	accesslogv3 "github.com/envoyproxy/go-control-plane/envoy/config/accesslog/v3"
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
@@ -13,7 +11,6 @@ import (
 	statev3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/common/set_filter_state/v3"
 	earlystatev3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/listener/set_filter_state/v3"
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
-	tcpstatev3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/set_filter_state/v3"
 	tcpproxyv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/tcp_proxy/v3"
 	inputsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/matching/common_inputs/network/v3"
 	"google.golang.org/protobuf/proto"
@@ -42,21 +39,6 @@ const (
 	// minus sign marks a port with another protocol. For example, a version ends with ";8080;-3306".
 	answeredMark = ";"
 )
-
-// announceLate comes before the TCP proxy of a client's listener that detects the protocol. It puts alpnLate into the
-// ALPN if the listener has waited about detectFor for the client's first bytes.
-var announceLate = sync.OnceValue(func() *listenerv3.Filter {
-	const key, waited = "chancery.waited", `filter_state["chancery.waited"]`
-	// Envoy's timers can be a little early, so the threshold is lower than detectFor. Its CEL cannot convert text to a
-	// number, so the milliseconds are compared by their length, and then as text.
-	least := fmt.Sprint((detectFor - 100*time.Millisecond).Milliseconds())
-	alpn := filterState("envoy.network.application_protocols", fmt.Sprintf(
-		`%%CEL(size(%[1]s) > %[2]d || size(%[1]s) == %[2]d && %[1]s >= b"%[3]s" ? "%[4]s," : "")%%%[5]s`,
-		waited, len(least), least, alpnLate, alpnTCP))
-	return networkFilter("late", &tcpstatev3.Config{
-		OnNewConnection: []*statev3.FilterStateValue{textState(key, "%DURATION%"), alpn},
-	})
-})
 
 // markPrompt is the listener filter that sets promptKey. It follows the inspectors of an inbound listener, so Envoy
 // skips it when they time out.

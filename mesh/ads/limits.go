@@ -25,6 +25,16 @@ const (
 	// or an egress gives its clients the smaller one. Smaller windows cost CPU time; test/bench/ads measures both.
 	localWindow, remoteWindow = 1 << 20, 3 << 20
 
+	// A slow client fills every buffer on its way, so these decide how many such clients a proxy survives. bufferKiB is
+	// for accepted connections and hops. dialedKiB is for the connections that the proxy opens; Envoy reads that much from
+	// a socket at once, whatever the limit. test/bench/ads measures memory and speed.
+	bufferKiB, dialedKiB = 32, 128
+	// The kernel charges its sockets' buffers to the proxy's container too. unsentBytes limits what one has yet to send,
+	// but not the data in flight. receiveBytes is half the receive buffer of a socket towards the application.
+	unsentBytes, receiveBytes = 64 << 10, 96 << 10
+	// retryBytes is how much of a request's body the proxy keeps in order to repeat it.
+	retryBytes = 1 << 20
+
 	// pooledStreams is the number of streams after which the proxy opens another connection to its application. Envoy
 	// sends them before it knows the server's limit, and RFC 9113 recommends that a server allows this many.
 	pooledStreams = 100
@@ -52,6 +62,8 @@ const (
 	httpsHeadersTimeout                        = time.Minute
 	httpsStreamWindow, httpsAllWindow          = 256 << 10, 1 << 20
 )
+
+var bufferLimit = wrapperspb.UInt32(bufferKiB << 10)
 
 // noLimits lifts Envoy's default of 1,024 connections and requests for a cluster.
 var noLimits = func() *clusterv3.CircuitBreakers {

@@ -9,6 +9,7 @@ import (
 
 	xdsmatcherv3 "github.com/cncf/xds/go/xds/type/matcher/v3"
 	accesslogv3 "github.com/envoyproxy/go-control-plane/envoy/config/accesslog/v3"
+	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
@@ -17,11 +18,13 @@ import (
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 	tcpstatev3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/set_filter_state/v3"
 	sniv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/sni_dynamic_forward_proxy/v3"
+	tcpproxyv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/tcp_proxy/v3"
 	inputsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/matching/common_inputs/network/v3"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/anypb"
 
 	"github.com/chancery-project/chancery/mesh"
+	"github.com/chancery-project/chancery/policy/wasm/hop"
 )
 
 // A listener for each port recognizes destinations by the Host of a request or by the TLS server name. The proxy resolves
@@ -29,6 +32,10 @@ import (
 // matcher and in its routes, which come by RDS. So a change to one name drains no connection to another.
 const (
 	forwardPrefix = "forward|"
+	// readingPrefix starts the names of the listeners that read the names, and of the hops to them.
+	readingPrefix = "named|"
+	// othersCluster formats the cluster for connections without a known name, which comes from outsideHop.
+	othersCluster = "%DYNAMIC_METADATA(" + clusterMetadata + ":" + othersKey + ")%"
 	// hostState is the filter state with the name that the client sent. hostFilter names the filter that sets it.
 	hostState, hostFilter = "chancery.host", "host"
 	// requestHost formats the Host without its port and a final dot: "a.example.:80" yields "a.example". A malformed
@@ -117,9 +124,39 @@ func (h *namedHosts) addForwarding(r *resources) {
 	}
 }
 
-// listener returns the listener for the captured connections to a port whose address selects no destination. It
-// selects one by the TLS server name or the Host. The caller makes it an internal listener, and names it.
-func (h *namedHosts) listener(p *outsidePort) *listenerv3.Listener {
+func readingListener(port uint16) string { return fmt.Sprint(readingPrefix, port) }
+
+// readingHop returns the hop to a port's readingListener, for the connections that have the same cluster others.
+func readingHop(port uint16, others, endpoints string) *clusterv3.Cluster {
+	return outsideHop(readingListener(port)+"|"+others, readingListener(port), others, endpoints)
+}
+
+// listeners returns the internal listeners for the captured connections to a port whose address selects no destination.
+// The second gets them first, and hands only TLS and HTTP on to the inspectors of the other.
+func (h *namedHosts) listeners(p *outsidePort) []*listenerv3.Listener {
+	logs := h.proxy.logLevel().outbound(map[string]string{"host": stateText(hostState)})
+	cluster := either(protocolIs(hop.TLS, hop.HTTP1, hop.HTTP2), readingListener(p.number)+"|", "") + othersCluster
+	first := &listenerv3.Listener{
+		StatPrefix: "outbound", TrafficDirection: corev3.TrafficDirection_OUTBOUND,
+		// A late request must not pass through.
+		FilterChains: []*listenerv3.FilterChain{{Filters: withGuard(detecting(p.waits, cluster, p.byAddress(logs)))}},
+	}
+	return []*listenerv3.Listener{
+		makeInternal(h.reader(p, logs), readingListener(p.number)), makeInternal(first, byNameListener(p.number)),
+	}
+}
+
+// byAddress returns the TCP proxy for the port's connections without a known name.
+func (p *outsidePort) byAddress(logs []*accesslogv3.AccessLog) *tcpproxyv3.TcpProxy {
+	proxy := waitForCluster(tcpProxy("outbound", blockedCluster, logs))
+	if p.others == blockedCluster {
+		awaitDNS(proxy)
+	}
+	return proxy
+}
+
+// reader returns the listener that selects a destination by the TLS server name or the Host.
+func (h *namedHosts) reader(p *outsidePort, logs []*accesslogv3.AccessLog) *listenerv3.Listener {
 	l := &listenerv3.Listener{StatPrefix: "outbound", TrafficDirection: corev3.TrafficDirection_OUTBOUND}
 	detect(l, tlsInspector(), httpInspector())
 	if p.waits {
@@ -129,24 +166,17 @@ func (h *namedHosts) listener(p *outsidePort) *listenerv3.Listener {
 		l.FilterChains = append(l.FilterChains, &listenerv3.FilterChain{Name: name, Filters: filters})
 		return useChain(name)
 	}
-	logs := h.proxy.logLevel().outbound(map[string]string{"host": stateText(hostState)})
-	// The cluster for connections without a known name comes from outsideHop.
-	const others = "%DYNAMIC_METADATA(" + clusterMetadata + ":" + othersKey + ")%"
 	m := httpProxy("outbound", "", logs, httpFilter(hostFilter, &httpstatev3.Config{}))
 	routeToCluster(m, stateText(othersKey))
 	m.RouteSpecifier = routesFromAgent(fmt.Sprint(p.number))
 	m.LocalReplyConfig = explainRefusals()
 	const httpChain = "http-explained"
-	chain(httpChain, selectCluster(others, textState(othersKey, others)), networkFilter("http", m))
-	byAddress := waitForCluster(tcpProxy("outbound", blockedCluster, logs))
-	if p.others == blockedCluster {
-		awaitDNS(byAddress)
-	}
-	// A late request must not pass through.
-	otherTCP := chain("others", selectCluster(others), httpGuard(), networkFilter("tcp", byAddress))
+	chain(httpChain, selectCluster(othersCluster, textState(othersKey, othersCluster)), networkFilter("http", m))
+	byAddress := p.byAddress(logs)
+	otherTCP := chain("others", selectCluster(othersCluster), httpGuard(), networkFilter("tcp", byAddress))
 	otherTLS := otherTCP
 	if !h.outside.passthrough {
-		selectAndName := selectCluster(others, textState(hostState, serverName))
+		selectAndName := selectCluster(othersCluster, textState(hostState, serverName))
 		otherTLS = chain("others-tls", selectAndName, networkFilter("tcp", byAddress))
 	} else if p.others == blockedCluster {
 		otherTLS = chain("tls", tcpChain(passthroughCluster, logs).Filters...)

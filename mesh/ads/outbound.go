@@ -5,14 +5,11 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
-	"sync"
 
 	accesslogv3 "github.com/envoyproxy/go-control-plane/envoy/config/accesslog/v3"
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
-	statev3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/common/set_filter_state/v3"
-	httpstatev3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/set_filter_state/v3"
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 
 	"github.com/chancery-project/chancery/mesh"
@@ -96,24 +93,8 @@ func (r *resources) addEDS(
 	return c
 }
 
-// announceHTTP tells the server's proxy that a connection to a port without a declared protocol carries HTTP.
-var announceHTTP = sync.OnceValue(func() *hcmv3.HttpFilter {
-	return httpFilter("alpn", &httpstatev3.Config{OnRequestHeaders: []*statev3.FilterStateValue{
-		filterState("envoy.network.application_protocols", alpnHTTP+","+alpnTCP),
-	}})
-})
-
-// webPorts are customary for HTTP or HTTPS, and for no protocol in which the server speaks first. There, the proxy
-// waits for the client: pools open connections before they need them, and those that were taken for TCP fail.
-var webPorts = []uint16{80, 443, 3000, 5000, 8000, 8008, 8080, 8081, 8443, 8888, 9080, 9090}
-
-// detected reports whether the client's proxy detects a port's protocol, to announce it to the server's.
-func detected(p *mesh.Port) bool {
-	return p.Protocol == mesh.Unknown && (p.TLS.Mode == mesh.Auto || p.TLS.Mode == mesh.MeshMutual)
-}
-
 // outboundListener returns a listener that leads to an upstream. It does not depend on endpoints or identities, so
-// their changes drain no connection.
+// their changes drain no connection. If the protocol is detected, a hop must lead HTTP back to this listener.
 func outboundListener(address netip.AddrPort, to upstream, p *mesh.Port, log logLevel) *listenerv3.Listener {
 	l := &listenerv3.Listener{
 		Name: "outbound|" + address.String(), Address: addressOf(address), StatPrefix: "outbound",
@@ -125,25 +106,34 @@ func outboundListener(address netip.AddrPort, to upstream, p *mesh.Port, log log
 		if p.RewriteHost {
 			rewriteHost(m)
 		}
-		return &listenerv3.FilterChain{Filters: []*listenerv3.Filter{networkFilter("http", m)}}
+		return &listenerv3.FilterChain{Name: "http", Filters: []*listenerv3.Filter{networkFilter("http", m)}}
 	}
 	switch {
 	case p.Protocol == mesh.HTTP || p.Protocol == mesh.HTTP2:
 		l.FilterChains = append(l.FilterChains, http())
 	case detected(p):
-		detect(l, httpInspector())
-		if slices.Contains(webPorts, p.Number) {
-			l.ListenerFiltersTimeout = noTimeout
-		}
-		chain := http(announceHTTP())
-		chain.FilterChainMatch = &listenerv3.FilterChainMatch{ApplicationProtocols: plainHTTP}
-		other := &listenerv3.FilterChain{Filters: to.tcp(logs)}
-		other.Filters = slices.Insert(other.Filters, 0, announceLate())
-		l.FilterChains = append(l.FilterChains, chain, other)
+		l.FilterChains = append(l.FilterChains, detectingChain(to, p.Number, logs), http(refuseVacated()))
+		l.FilterChainMatcher = ifDetected(l.FilterChains[1].Name, l.FilterChains[0].Name)
 	default:
 		l.FilterChains = append(l.FilterChains, &listenerv3.FilterChain{Filters: to.tcp(logs)})
 	}
 	return l
+}
+
+// addExplicit adds a listener at an address of its own. No hop can lead to that, so HTTP that it detects goes on to an
+// internal listener.
+func (r *resources) addExplicit(address netip.AddrPort, to fixedCluster, p *mesh.Port, log logLevel) {
+	l := outboundListener(address, to, p, log)
+	if name := to.httpHop(); detected(p) {
+		l.FilterChains = l.FilterChains[:1]
+		l.FilterChainMatcher = nil
+		if !slices.ContainsFunc(r.listeners, func(x *resource) bool { return x.Name == name }) {
+			asHTTP := &mesh.Port{Protocol: mesh.HTTP, RewriteHost: p.RewriteHost}
+			r.addListener(makeInternal(outboundListener(address, to, asHTTP, log), name))
+			r.addClusters(hopCluster(name, name))
+		}
+	}
+	r.addReachable(l)
 }
 
 func tcpChain(cluster string, logs []*accesslogv3.AccessLog) *listenerv3.FilterChain {

@@ -113,14 +113,12 @@ func (o *outsidePorts) keepListeners(proxy *Proxy) {
 }
 
 // restoreListeners records the listeners for names that the proxy already had when it connected.
-func (o *outsidePorts) restoreListeners(versions map[string]string) (found bool) {
+func (o *outsidePorts) restoreListeners(versions map[string]string) {
 	for name := range versions {
 		if port, err := parsePort(strings.TrimPrefix(name, byNamePrefix)); err == nil {
 			o.listening[port] = true // only those for Kuma's TCP services and for AnyHost may not wait
-			found = true
 		}
 	}
-	return found
 }
 
 // outsideOf returns d.Outside, or an empty value instead of nil.

@@ -48,7 +48,7 @@ func addOutsideReports(in *proxyInputs, r *resources) {
 func leadsOutside(in *proxyInputs, l *listenerv3.Listener) bool {
 	kind, _, _ := strings.Cut(l.Name, "|") // a name starts with its kind, as in "by-name|443"
 	switch kind + "|" {
-	case byNamePrefix, outsidePrefix, egressPrefix:
+	case byNamePrefix, readingPrefix, outsidePrefix, egressPrefix:
 		return true
 	}
 	explicit, _ := in.explicitAt(addrPortOf(l.Address))

@@ -87,7 +87,7 @@ type connectionReview struct {
 }
 
 // mayOpen reports whether a destination may still open an address that is not in the catalog. It tries them in the
-// order of namedHosts.listener and outsideClusters: names, subnets, TCP hosts.
+// order of namedHosts.reader and outsideClusters: names, subnets, TCP hosts.
 func (r *connectionReview) mayOpen(m match, c *connection) bool {
 	p := cmp.Or(r.outside.ports[m.port], new(outsidePort))
 	// otherProtocol holds for a TLS connection to a destination whose port is declared as HTTP.

@@ -31,6 +31,7 @@ const (
 const (
 	EventRefused         = "refused" // by STRICT
 	EventHandshakeFailed = "handshake_failed"
+	EventDropped         = "dropped" // during the inspection; see inspection.go
 )
 
 // PlaintextSender is a client that reached a port of a workload without mesh mTLS, or tried to.
@@ -116,7 +117,7 @@ func (s *PlaintextScanner) add(line []byte) bool {
 		s.damaged++
 		return false
 	}
-	if e.Direction != "inbound" || e.Event == EventHandshakeFailed {
+	if e.Direction != "inbound" || e.Event == EventHandshakeFailed || e.Event == EventDropped {
 		return false
 	}
 	workload := e.Namespace + "/" + e.Workload

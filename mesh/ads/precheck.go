@@ -11,7 +11,6 @@ import (
 	tcpproxyv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/tcp_proxy/v3"
 	inputsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/matching/common_inputs/network/v3"
 	headerv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/proxy_protocol/v3"
-	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/envoy"
@@ -28,9 +27,6 @@ const (
 	prechecked = "-prechecked"
 	// targetKey is the filter state with the application's cluster, after which the precheck's chains are named.
 	targetKey = "chancery.target"
-
-	// precheckBuffer limits each of the precheck's buffers, and what a TCP proxy reads before it has connected.
-	precheckBuffer = 256 << 10
 )
 
 // restricts reports whether a policy may deny a TCP connection to a port. Port 0 stands for the ports that no policy
@@ -71,13 +67,13 @@ func (b *precheckBuilder) tcp(chain, cluster, scope, application string) []*list
 	filters := b.filters.tcp(chain, precheckName, scope, map[string]string{"upstream_host": application})
 	editChain(&listenerv3.FilterChain{Filters: filters}, func(p *tcpproxyv3.TcpProxy) {
 		p.UpstreamConnectMode = tcpproxyv3.UpstreamConnectMode_ON_DOWNSTREAM_TLS_HANDSHAKE
-		p.MaxEarlyDataBytes = wrapperspb.UInt32(precheckBuffer)
+		p.MaxEarlyDataBytes = bufferLimit
 	}, nil)
 	b.addChain(cluster, scope)
 	// The precheck's filters deny nothing more here. They keep this listener from accepting connections before the
 	// precheck has its policies.
 	filters = slices.Insert(filters, len(filters)-1, precheckFilters(scope)...)
-	return slices.Insert(filters, 1, b.describeClient(chain == mtlsTCPChain, cluster))
+	return slices.Insert(filters, 1, hopFilter(), b.describeClient(chain == mtlsTCPChain, cluster))
 }
 
 // precheckFilters returns the precheck's DENY and ALLOW filters, which the agent serves over ECDS.
@@ -90,14 +86,8 @@ func precheckFilters(scope string) []*listenerv3.Filter {
 
 // describeClient returns a filter that tells the precheck who has connected to which address.
 func (b *precheckBuilder) describeClient(mutualTLS bool, cluster string) *listenerv3.Filter {
-	const original = "envoy.filters.listener.original_dst."
-	// A pool passes on the state of its first connection, so each connection needs a pool of its own.
-	pool := filterState("chancery.connection", "%CONNECTION_ID%")
-	pool.FactoryKey = "envoy.hashable_string"
-	c := &tcpstatev3.Config{OnNewConnection: []*statev3.FilterStateValue{
-		pool, textState(targetKey, cluster), filterState(original+"local_ip", dialedAddress),
-		filterState(original+"remote_ip", "%DOWNSTREAM_REMOTE_ADDRESS%"),
-	}}
+	c := &tcpstatev3.Config{OnNewConnection: append(hopState(), textState(targetKey, cluster),
+		filterState("envoy.filters.listener.original_dst.remote_ip", "%DOWNSTREAM_REMOTE_ADDRESS%"))}
 	source := filterState(envoy.AddressKey, "%DOWNSTREAM_DIRECT_REMOTE_ADDRESS_WITHOUT_PORT%")
 	if b.proxy.Waypoint { // ztunnel names the caller
 		source = filterState(envoy.AddressKey, stateText(envoy.WaypointSourceKey))
@@ -111,9 +101,7 @@ func (b *precheckBuilder) describeClient(mutualTLS bool, cluster string) *listen
 			textState(envoy.NamesKey, ",%DOWNSTREAM_PEER_DNS_SAN%,"),
 		}
 	}
-	for _, v := range slices.Concat(c.OnNewConnection, c.OnDownstreamTlsHandshake) {
-		v.SharedWithUpstream = statev3.FilterStateValue_ONCE
-	}
+	shared(slices.Concat(c.OnNewConnection, c.OnDownstreamTlsHandshake)...)
 	return networkFilter("client", c)
 }
 
@@ -132,10 +120,11 @@ func (b *precheckBuilder) addChain(cluster, scope string) {
 	p := tcpProxy("inbound", cluster, logs)
 	p.StatPrefix = precheckName
 	// Otherwise nothing is read before it has connected.
-	p.MaxEarlyDataBytes = wrapperspb.UInt32(precheckBuffer)
+	p.MaxEarlyDataBytes = bufferLimit
 	hold, _ := envoy.WasmFilter("chancery.precheck", precheck.Module()) // as in httpGuard
+	// A denied connection does not reach hopFilter. So its outer end stays, and logs the denial when the client sends.
 	b.chains = append(b.chains, &listenerv3.FilterChain{
-		Name: cluster, Filters: append(precheckFilters(scope), hold, networkFilter("tcp", p)),
+		Name: cluster, Filters: append(precheckFilters(scope), hold, hopFilter(), networkFilter("tcp", p)),
 	})
 }
 
@@ -149,11 +138,10 @@ func (b *precheckBuilder) addTo(r *resources) {
 		targets[chain.Name] = useChain(chain.Name)
 	}
 	l := makeInternal(&listenerv3.Listener{
-		FilterChains: b.chains, PerConnectionBufferLimitBytes: wrapperspb.UInt32(precheckBuffer),
+		FilterChains: b.chains, PerConnectionBufferLimitBytes: bufferLimit,
 		FilterChainMatcher: byValue(input("target", &inputsv3.FilterStateInput{Key: targetKey}), targets, nil),
 	}, precheckName)
 	c := hopCluster(precheckName, precheckName)
-	c.PerConnectionBufferLimitBytes = l.PerConnectionBufferLimitBytes
 	c.TransportSocket = transportSocket("line", &headerv3.ProxyProtocolUpstreamTransport{
 		Config: new(corev3.ProxyProtocolConfig), TransportSocket: c.TransportSocket,
 	})

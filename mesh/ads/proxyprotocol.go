@@ -7,7 +7,6 @@ import (
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
 	proxyv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/listener/proxy_protocol/v3"
 	inputsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/matching/common_inputs/network/v3"
-	typev3 "github.com/envoyproxy/go-control-plane/envoy/type/v3"
 )
 
 func proxyProtocol() *listenerv3.ListenerFilter {
@@ -23,18 +22,9 @@ func readProxyProtocolOn(l *listenerv3.Listener, ports []uint16) {
 	if len(ports) == 0 {
 		return
 	}
-	type predicate = listenerv3.ListenerFilterChainMatchPredicate
-	listed := new(listenerv3.ListenerFilterChainMatchPredicate_MatchSet)
-	for _, port := range slices.Concat(ports, ports[:1]) { // a set needs two rules
-		listed.Rules = append(listed.Rules, &predicate{
-			Rule: &listenerv3.ListenerFilterChainMatchPredicate_DestinationPortRange{
-				DestinationPortRange: &typev3.Int32Range{Start: int32(port), End: int32(port) + 1},
-			},
-		})
-	}
 	filter := proxyProtocol()
 	filter.FilterDisabled = &predicate{Rule: &listenerv3.ListenerFilterChainMatchPredicate_NotMatch{
-		NotMatch: &predicate{Rule: &listenerv3.ListenerFilterChainMatchPredicate_OrMatch{OrMatch: listed}},
+		NotMatch: onPorts(ports),
 	}}
 	l.ListenerFilters = slices.Insert(l.ListenerFilters, 0, filter, originalDestination())
 

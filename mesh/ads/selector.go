@@ -20,16 +20,21 @@ type chainSelector struct {
 // is the application's port, and dialed is the one that clients dial. They differ only for an explicit listener.
 func (s *chainSelector) portMatcher(port, dialed uint16, declared mesh.Protocol) *matcher {
 	mode := s.modes.at(port)
-	https := useChain(s.httpChain(httpsChain))
+	https := useChain(httpsChain)
 	switch {
 	case !s.edge.Terminates(port):
 		return s.selectChain(port, dialed, mode, s.protocolAt(port, declared))
 	case mode == policy.Disable:
 		return ifTLS(https, https)
 	case mode == policy.Permissive:
-		return ifTLS(ifALPN(slices.Concat(meshHTTP, meshTCP), s.httpChain(mtlsHTTPChain), https), https)
+		return ifTLS(ifALPN(slices.Concat(meshHTTP, meshTCP), mtlsHTTPChain, https), https)
 	}
 	return s.selectChain(port, dialed, mode, mesh.HTTP)
+}
+
+// hasOneChain reports whether all connections to a port of the application get the same chain, whatever they send.
+func (s *chainSelector) hasOneChain(port uint16, declared mesh.Protocol) bool {
+	return s.modes.at(port) == policy.Disable && s.protocolAt(port, declared) == mesh.TCP && !s.edge.Terminates(port)
 }
 
 // The ALPN values of mesh clients.
@@ -38,8 +43,8 @@ var meshHTTP, meshTCP = []string{alpnHTTP, alpnHTTP2, "istio-http/1.0"}, []strin
 // selectChain returns the matcher that selects a chain for one port, given its mTLS mode and its protocol. port is the
 // application's port, and dialed is the one that clients dial. They differ only for an explicit listener.
 func (s *chainSelector) selectChain(port, dialed uint16, mode policy.Mode, protocol mesh.Protocol) *matcher {
-	mtlsChain := s.httpChain(mtlsHTTPChain)
-	plainChain := s.httpChain(plainHTTPChain)
+	mtlsChain := mtlsHTTPChain
+	plainChain := plainHTTPChain
 	precheck := precheckSuffix(s.set, port)
 	mtlsTCP := mtlsTCPChain + precheck
 	// opaque passes bytes on without decrypting or parsing them.
@@ -93,13 +98,4 @@ func (s *chainSelector) protocolAt(port uint16, declared mesh.Protocol) mesh.Pro
 		return mesh.TCP
 	}
 	return declared
-}
-
-// httpChain returns the name of an HTTP chain in its listener, which has a suffix on a gateway with strict paths. The
-// chain's logs and filters use the name without the suffix.
-func (s *chainSelector) httpChain(name string) string {
-	if s.edge.StrictPaths {
-		return name + "-2" // another name would drain the chain
-	}
-	return name
 }

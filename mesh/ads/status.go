@@ -25,6 +25,8 @@ type Status struct {
 	Unsupported string
 	// ClosesAt is when the proxy closes the connections of listeners that changed when it connected, or zero.
 	ClosesAt time.Time
+	// Dropped counts, by port, the inbound connections that ended while the proxy inspected them.
+	Dropped map[uint16]int
 }
 
 // Proxies returns the connected proxies, sorted by workload.
@@ -57,6 +59,7 @@ func (s *Server) String() string {
 		for _, r := range p.Rejections {
 			lines = append(lines, "  "+r)
 		}
+		lines = append(lines, describeDropped(p.Dropped)...)
 	}
 	return cmp.Or(strings.Join(lines, "\n"), "No proxy is connected over ADS.")
 }
@@ -66,6 +69,7 @@ func (s *stream) status() Status {
 	defer s.mu.Unlock()
 	st := Status{Workload: s.name(), WaitsFor: s.waitsFor, Synced: s.config.accepted && s.waitsFor == ""}
 	st.Unsupported = cmp.Or(s.config.unsupported, s.guard.missing())
+	st.Dropped = maps.Clone(s.config.inspection.dropped)
 	if time.Now().Before(s.closesAt) {
 		st.ClosesAt = s.closesAt
 	}

@@ -191,7 +191,10 @@ func (s *stream) restore(sub *subscription, versions map[string]string) {
 	if sub == &s.clusters && s.demand != nil {
 		s.demand.restoreTargets(versions)
 	}
-	if sub == &s.listeners && s.config.outside.restoreListeners(versions) {
+	if sub == &s.listeners && len(versions) > 0 {
+		s.config.outside.restoreListeners(versions)
+		s.config.inspection.restore(versions)
+		s.config.sockets.restore(versions)
 		s.config.stale = true
 	}
 	if s.config.answered.restore(versions) {

@@ -25,6 +25,8 @@ type dialTarget struct {
 	// subscribed is set while the agent subscribes to the address for this target. pending is set until a server has
 	// answered the subscription.
 	subscribed, pending bool
+	// vacated is when a pod last gave up the address, or zero; see direct.go.
+	vacated time.Time
 
 	from      source     // the inputs from which resources were built
 	resources *resources // nil until they are built
@@ -72,17 +74,11 @@ func (t *dialTarget) build(client mesh.Client) {
 	var hop, resolved *clusterv3.Cluster
 	if t.from.known() {
 		d, p = t.from.view(client, &t.pin)
-		listener := innerListenerOf(p)
-		if t.from.closable && isOutside(d) {
-			listener = outsidePrefix + listener
-		}
-		if listener != "" {
-			t.inner = true
-			hop = hopCluster(name, listener)
-		}
+		hop = t.hopTo(d, p)
 	} else if t.from.outside != nil {
-		hop, resolved = t.outsideClusters()
+		hop, resolved = t.outsideClusters(r)
 	}
+	t.inner = t.inner || hop != nil
 	// add adds a cluster that leads to the destination, passes connections through, or refuses them.
 	add := func(name string) {
 		var c *clusterv3.Cluster
@@ -98,6 +94,7 @@ func (t *dialTarget) build(client mesh.Client) {
 		default:
 			c = t.destinationCluster(r, name, d, p)
 		}
+		markVacated(c, t.vacated)
 		r.clusters = append(r.clusters, ownedCluster(c))
 	}
 	if t.inner {
@@ -115,10 +112,24 @@ func (t *dialTarget) build(client mesh.Client) {
 	}
 }
 
+// hopTo returns the hop for a port of a known address, or nil if the port is proxied as TCP.
+func (t *dialTarget) hopTo(d *mesh.Destination, p *mesh.Port) *clusterv3.Cluster {
+	name := t.address.String()
+	switch listener := innerListenerOf(p); {
+	case t.from.closable && isOutside(d):
+		return hopCluster(name, outsidePrefix+listener)
+	case t.from.direct && !isOutside(d):
+		return directHop(name, p)
+	case listener != "":
+		return hopCluster(name, listener)
+	}
+	return nil
+}
+
 // outsideClusters returns the clusters of an unknown address on an outsidePort. inner leads to the subnet or the
 // resolved host that may open the address, and is nil if there is none. hop leads to an internal listener. It is nil if
-// inner is nil and no listener needs to read the host's name.
-func (t *dialTarget) outsideClusters() (hop, inner *clusterv3.Cluster) {
+// inner is nil and no listener needs to read the host's name. If one does, its readingHop is added to r.
+func (t *dialTarget) outsideClusters(r *resources) (hop, inner *clusterv3.Cluster) {
 	x := t.from.outside
 	name := innerPrefix + t.address.String()
 	endpoints := ""
@@ -135,10 +146,10 @@ func (t *dialTarget) outsideClusters() (hop, inner *clusterv3.Cluster) {
 	listener := outsidePrefix
 	if len(x.names) > 0 || (inner == nil && x.explains) {
 		listener = byNameListener(x.number)
+		r.clusters = append(r.clusters, ownedCluster(readingHop(x.number, name, endpoints)))
 	} else if inner == nil {
 		return nil, nil
 	}
-	t.inner = true // so that the requests of an open connection follow later changes
 	return outsideHop(t.address.String(), listener, name, endpoints), inner
 }
 

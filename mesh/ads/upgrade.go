@@ -4,6 +4,8 @@ import (
 	"strings"
 	"time"
 
+	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
+
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/text"
 )
@@ -14,7 +16,7 @@ import (
 
 // listenerMark starts the version of each listener. A release that does drain connections appends a segment to it, so
 // that announceDrain notices. It must stay otherwise, or each running proxy would be sent its listeners again.
-const listenerMark = "2/h/3/"
+const listenerMark = "2/h/3/4/"
 
 // drainTime is Envoy's default for how long the connections of a changed listener may stay open.
 const drainTime = 10 * time.Minute
@@ -40,5 +42,39 @@ func (s *stream) announceDrain(listeners []*resource) {
 		s.logger.Warn("a running proxy gets changed listeners, as after an upgrade; the connections that use a "+
 			"changed part close when its drain time ends", "workload", s.name(), "listener", changed[0].Name,
 			"closesAt", text.Time(s.closesAt))
+	}
+}
+
+// formerSockets is set for a proxy that opened its listening sockets under release 0.9.0. For other socket options,
+// Envoy would replace those sockets, and the kernel would reset the connections that wait in their queues. So such a
+// proxy keeps its options until it restarts.
+type formerSockets bool
+
+// formerSocketsMark follows the digest in the versions of such a proxy's listeners, for a restarted agent.
+const formerSocketsMark = answeredMark + "s"
+
+// restore reads the value from the versions of a running proxy's listeners.
+func (f *formerSockets) restore(versions map[string]string) {
+	for _, version := range versions {
+		if !strings.HasPrefix(version, listenerMark) || strings.Contains(version, formerSocketsMark) {
+			*f = true
+		}
+	}
+}
+
+// keepIn gives the listeners the former options.
+func (f formerSockets) keepIn(r *resources) {
+	if !f {
+		return
+	}
+	r.editListeners(func(l *listenerv3.Listener) {
+		if l.Name == captureListener {
+			l.SocketOptions = nil
+		} else if l.SocketOptions != nil {
+			l.SocketOptions = keepalive(10, 2, 10)
+		}
+	})
+	for _, l := range r.listeners {
+		l.Version += formerSocketsMark
 	}
 }

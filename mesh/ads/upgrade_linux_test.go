@@ -8,10 +8,12 @@ import (
 	"maps"
 	"net/netip"
 	"os"
+	"path"
 	"strings"
 	"testing"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
 	discoveryv3 "github.com/envoyproxy/go-control-plane/envoy/service/discovery/v3"
 	typev3 "github.com/envoyproxy/go-control-plane/envoy/type/v3"
 	"google.golang.org/grpc"
@@ -161,14 +163,15 @@ func (a *agent) resourcesFor(node *corev3.Node, has map[string]string) (map[stri
 	}
 }
 
-// Envoy drains the connections of a listener or a cluster that changes, so an upgrade and its rollback change none.
-func TestListenersAndClustersAreThoseOfThePreviousRelease(t *testing.T) {
+// Envoy drains the connections of a listener or a cluster that changes. So a release either keeps those of the previous
+// one, or has a new mark in its listeners' versions and announces the drain. It drains only once in either case.
+func TestAnUpgradeDrainsOnlyAsAnnounced(t *testing.T) {
 	golden := map[string]map[string]map[string]string{}
 	must(t, json.Unmarshal(pkitest.Must(os.ReadFile(goldenListeners)), &golden))
 	current := map[string]map[string]string{}
 	for form, f := range proxyForms() {
 		current[form] = map[string]string{}
-		wasReady := map[string]string{"ready": "2/h/3/0"} // only then does a proxy get that listener at once
+		wasReady := map[string]string{"ready": "2/h/3/4/0"} // only then does a proxy get that listener at once
 		for name, r := range pkitest.Must(f.start(t).resourcesFor(envoyNode(f.proxy, 1, 40), wasReady)) {
 			current[form][name] = digestOf(r)
 		}
@@ -180,23 +183,50 @@ func TestListenersAndClustersAreThoseOfThePreviousRelease(t *testing.T) {
 	}
 	for form, f := range proxyForms() {
 		released := golden[ads.ReportEvery().String()][form]
-		if !maps.Equal(current[form], released) {
-			t.Errorf("%s:\n got %q\nwant %q", form, current[form], released)
-		}
-		versions := map[string]string{}
+		has := map[string]string{}
 		for name, digest := range released {
 			if !strings.HasPrefix(name, "cluster ") {
-				versions[name], _, _ = strings.Cut(digest, " ")
+				has[name], _, _ = strings.Cut(digest, " ")
 			}
 		}
-		a := f.start(t)
-		for name := range pkitest.Must(a.resourcesFor(envoyNode(f.proxy, 1, 40), versions)) {
-			if !strings.HasPrefix(name, "cluster ") {
-				t.Errorf("%s: a proxy with the release's listeners is sent %s", form, name)
+		drains := path.Dir(has["ready"]) != path.Dir(current[form]["ready"])
+		if !drains && !maps.Equal(current[form], released) {
+			t.Errorf("%s:\n got %q\nwant %q", form, current[form], released)
+		}
+		for _, changes := range []bool{drains, false} { // the agent is upgraded, and then restarts
+			a := f.start(t)
+			sent := pkitest.Must(a.resourcesFor(envoyNode(f.proxy, 1, 40), has))
+			maps.DeleteFunc(sent, func(name string, _ *discoveryv3.Resource) bool { return strings.HasPrefix(name, "cluster ") })
+			if page := fmt.Sprint(a.Server); (len(sent) > 0) != changes || strings.Contains(page, "close at") != changes {
+				t.Errorf("%s: %d listeners are sent; %s", form, len(sent), page)
+			}
+			for name, r := range sent {
+				delete(has, name)
+				if r != nil {
+					has[name] = r.Version
+				}
 			}
 		}
-		if page := fmt.Sprint(a.Server); strings.Contains(page, "close at") {
-			t.Errorf("%s: %s", form, page)
+	}
+}
+
+// Envoy replaces the sockets of a listener whose options change, which resets the connections in their queues.
+func TestARunningProxyKeepsItsListeningSockets(t *testing.T) {
+	f := proxyForms()["sidecar"]
+	keepalive := func(has map[string]string, name string) (values []int64) {
+		l := new(listenerv3.Listener)
+		must(t, pkitest.Must(f.start(t).resourcesFor(envoyNode(f.proxy, 1, 40), has))[name].Resource.UnmarshalTo(l))
+		for _, o := range l.SocketOptions[:min(len(l.SocketOptions), 4)] {
+			values = append(values, o.GetIntValue())
+		}
+		return values
+	}
+	released := map[string]string{"ready": "2/h/3/0"}
+	for name, want := range map[string]string{
+		"outbound": "[] [1 15 10 15]", "inbound|0.0.0.0:15006": "[1 10 2 10] [1 15 10 15]",
+	} {
+		if got := fmt.Sprint(keepalive(released, name), keepalive(nil, name)); got != want {
+			t.Errorf("%s, in a running and in a new proxy: got %s, want %s", name, got, want)
 		}
 	}
 }
@@ -206,7 +236,7 @@ func TestChangedListenersAreAnnounced(t *testing.T) {
 	node := envoyNode(f.proxy, 1, 40)
 	current := pkitest.Must(f.start(t).resourcesFor(node, nil))["outbound"].Version
 	_, digest, _ := strings.CutLast(current, "/")
-	for had, want := range map[string]bool{current: false, "2/h/3/4/" + digest: false, "2/h/3/4/0": true, "0": true} {
+	for had, want := range map[string]bool{current: false, "2/h/3/4/5/" + digest: false, "2/h/3/0": true, "0": true} {
 		a := f.start(t)
 		pkitest.Must(a.resourcesFor(node, map[string]string{"outbound": had}))
 		if page := fmt.Sprint(a.Server); strings.Contains(page, "older connections may close at 20") != want {

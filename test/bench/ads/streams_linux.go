@@ -9,8 +9,10 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"strings"
 	"time"
 
+	"github.com/chancery-project/chancery/mesh/capture"
 	"github.com/chancery-project/chancery/test/bench/internal/statistics"
 	"github.com/chancery-project/chancery/test/bench/parts"
 )
@@ -19,10 +21,12 @@ const (
 	previousRelease = "released-70f804cba/chancery"
 
 	pausedStreams = 40
+	slowDownloads = 1000
 	transferBytes = 64 << 20
 )
 
-var serviceURL = "http://" + ip(240, 1)
+// portNames are those of the Services, which all lead to the same application.
+var portNames = []string{"http", "tcp", "undeclared"}
 
 // build is a binary of Chancery with a running server and agent.
 type build struct{ name, binary, socket string }
@@ -41,8 +45,12 @@ func measureStreams(ctx context.Context, dir string) {
 		{name: "the previous release", binary: filepath.Join(tools, previousRelease)},
 	}
 	for i, b := range builds {
-		service := fmt.Sprintf(serviceYAML, namespace, "bulk", ip(240, 1), serverIP, account)
-		_, socket, stop := startMeshOf(ctx, b.binary, dir, service)
+		services := ""
+		for n, port := range portNames {
+			service := fmt.Sprintf(serviceYAML, namespace, "to-"+port, ip(240, n+1), serverIP, account)
+			services += strings.ReplaceAll(service, "name: http", "name: "+port)
+		}
+		_, socket, stop := startMeshOf(ctx, b.binary, dir, services)
 		defer stop()
 		builds[i].socket = socket
 	}
@@ -53,10 +61,19 @@ func measureStreams(ctx context.Context, dir string) {
 	for _, t := range []transfer{{http2: true}, {http2: true, upload: true}, {}} {
 		for _, b := range builds {
 			p := start(b)
-			memory := t.pause(ctx, p)
+			memory := t.pause(ctx, p, pausedStreams)
 			fmt.Printf("  %s, %s: %.0f and %.0f MiB\n", t, b.name, memory[0], memory[1])
 			p.stop()
 		}
+	}
+
+	fmt.Printf("the same with %d downloads that nobody reads, and with their sockets' data (limit 512 MiB)\n", slowDownloads)
+	for port := range portNames {
+		p := start(builds[0]) // the previous release takes several gigabytes
+		t := transfer{port: port}
+		memory := t.pause(ctx, p, slowDownloads)
+		fmt.Printf("  %s: %.0f and %.0f MiB, with sockets %.0f and %.0f MiB\n", t, memory[0], memory[1], memory[2], memory[3])
+		p.stop()
 	}
 
 	fmt.Println("one transfer in MiB/s, by this build and the previous release (target: a ratio of 1)")
@@ -68,7 +85,7 @@ func measureStreams(ctx context.Context, dir string) {
 				removes[i] = pairs[i].delay(ctx, roundTrip)
 			}
 		}
-		for _, t := range []transfer{{http2: true}, {http2: true, upload: true}, {}} {
+		for _, t := range []transfer{{http2: true}, {http2: true, upload: true}, {}, {upload: true}, {port: 1}, {port: 2}} {
 			t.compare(ctx, pairs, roundTrip)
 		}
 		for i, p := range pairs {
@@ -79,11 +96,14 @@ func measureStreams(ctx context.Context, dir string) {
 }
 
 // transfer is a kind of large request or response.
-type transfer struct{ http2, upload bool }
+type transfer struct {
+	http2, upload bool
+	port          int // an index of portNames
+}
 
 func (t transfer) String() string {
 	return map[bool]string{true: "HTTP/2", false: "HTTP/1.1"}[t.http2] +
-		map[bool]string{true: " upload", false: " download"}[t.upload]
+		map[bool]string{true: " upload", false: " download"}[t.upload] + ", " + portNames[t.port] + " port"
 }
 
 func (t transfer) client(p *pair) *http.Client {
@@ -99,22 +119,23 @@ func (t transfer) client(p *pair) *http.Client {
 	return &http.Client{Transport: transport}
 }
 
-func call(ctx context.Context, c *http.Client, path string, body io.Reader) (*http.Response, error) {
-	return c.Do(parts.Must(http.NewRequestWithContext(ctx, http.MethodPost, serviceURL+path, body)))
+func (t transfer) call(ctx context.Context, c *http.Client, path string, body io.Reader) (*http.Response, error) {
+	return c.Do(parts.Must(http.NewRequestWithContext(ctx, http.MethodPost, "http://"+ip(240, t.port+1)+path, body)))
 }
 
 // pause opens streams that nobody reads, one after another, and returns the proxies' memory once it stops growing.
-func (t transfer) pause(ctx context.Context, p *pair) (memory [2]float64) {
+// The last two values include the data in their sockets.
+func (t transfer) pause(ctx context.Context, p *pair, streams int) (memory [4]float64) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	c := t.client(p)
-	for range pausedStreams {
+	for range streams {
 		if t.upload {
-			go call(ctx, c, "/stall", zeros{})
+			go t.call(ctx, c, "/stall", zeros{})
 		} else {
-			go call(ctx, c, fmt.Sprint("/download?bytes=", 1<<30), nil)
+			go t.call(ctx, c, fmt.Sprint("/download?bytes=", 1<<30), nil)
 		}
-		time.Sleep(50 * time.Millisecond)
+		time.Sleep(20 * time.Millisecond)
 	}
 	for quiet := 0; quiet < 10; quiet++ { // the application's own buffers fill first
 		time.Sleep(time.Second)
@@ -124,9 +145,23 @@ func (t transfer) pause(ctx context.Context, p *pair) (memory [2]float64) {
 				quiet = 0
 			}
 			memory[i] = max(memory[i], now)
+			memory[2+i] = max(memory[2+i], now+socketData(envoy.PID()))
 		}
 	}
 	return memory
+}
+
+// socketData returns the MiB that a proxy's IPv4 sockets have yet to send or to hand over.
+func socketData(pid int) (sum float64) {
+	for line := range strings.Lines(string(parts.Must(os.ReadFile(fmt.Sprintf("/proc/%d/net/tcp", pid))))) {
+		const queues, uid = 4, 7
+		var send, receive int
+		if f := strings.Fields(line); f[uid] == fmt.Sprint(capture.ProxyUID) {
+			parts.Must(fmt.Sscanf(f[queues], "%x:%x", &send, &receive))
+		}
+		sum += float64(send+receive) / (1 << 20)
+	}
+	return sum
 }
 
 // compare prints the median speeds of alternating rounds, and the median of the rounds' ratios.
@@ -166,7 +201,7 @@ func (t transfer) speed(ctx context.Context, p *pair) (float64, error) {
 		body = io.LimitReader(zeros{}, transferBytes)
 	}
 	began := time.Now()
-	r, err := call(ctx, c, path, body)
+	r, err := t.call(ctx, c, path, body)
 	if err != nil {
 		return 0, err
 	}

@@ -8,4 +8,8 @@ import corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 
 func peerOptions() []*corev3.SocketOption { return nil }
 
+func localOptions() []*corev3.SocketOption { return nil }
+
+func keepalive(_, _, _ int64) []*corev3.SocketOption { return nil }
+
 func dialOptions() *corev3.BindConfig { return nil }

@@ -1,0 +1,53 @@
+package ads
+
+import (
+	"slices"
+	"sync"
+
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	"golang.org/x/sys/unix"
+
+	"github.com/chancery-project/chancery/mesh/capture"
+)
+
+// peerOptions limit what a socket holds for a slow peer, and make it fail once its peer is dead. The application's own
+// keepalive probes end at its proxy.
+//
+// An idle connection survives an outage of 140 s, and fails after 165 s at most. One with unacknowledged data is not
+// probed, and fails after the kernel's 15 retransmissions, which take 28 s with this limit on their interval.
+// TCP_USER_TIMEOUT would also close the connection to a live peer that has stopped reading.
+var peerOptions = sync.OnceValue(func() []*corev3.SocketOption {
+	return append(keepalive(15, 10, 15), socketOption(unix.IPPROTO_TCP, unix.TCP_NOTSENT_LOWAT, unsentBytes))
+})
+
+// keepalive returns the options for some probes, given their delay and their interval in seconds. The proxy reaches its
+// agent over a Unix socket, so both have the same kernel.
+func keepalive(delay, interval, probes int64) []*corev3.SocketOption {
+	all := []*corev3.SocketOption{
+		socketOption(unix.SOL_SOCKET, unix.SO_KEEPALIVE, 1),
+		socketOption(unix.IPPROTO_TCP, unix.TCP_KEEPIDLE, delay),
+		socketOption(unix.IPPROTO_TCP, unix.TCP_KEEPINTVL, interval),
+		socketOption(unix.IPPROTO_TCP, unix.TCP_KEEPCNT, probes),
+	}
+	if capture.HasMaxRTO() {
+		all = append(all, socketOption(unix.IPPROTO_TCP, capture.TCPMaxRTO, 2000))
+	}
+	return all
+}
+
+// localOptions are for the connections between the proxy and its application. Their round trip is too short to need
+// the receive buffer to grow.
+var localOptions = sync.OnceValue(func() []*corev3.SocketOption {
+	return append(slices.Clip(peerOptions()), socketOption(unix.SOL_SOCKET, unix.SO_RCVBUF, receiveBytes))
+})
+
+// dialOptions also give up on a silent address after 2 or 3 s, so that the next attempt can go elsewhere. A shorter
+// connect timeout would do that too, but would fail the TLS handshakes of a busy server.
+var dialOptions = sync.OnceValue(func() *corev3.BindConfig {
+	oneRetransmission := []*corev3.SocketOption{socketOption(unix.IPPROTO_TCP, unix.TCP_SYNCNT, 1)}
+	return &corev3.BindConfig{SocketOptions: append(oneRetransmission, peerOptions()...)}
+})
+
+func socketOption(level, name, value int64) *corev3.SocketOption {
+	return &corev3.SocketOption{Level: level, Name: name, Value: &corev3.SocketOption_IntValue{IntValue: value}}
+}

@@ -111,7 +111,7 @@ lint:
 	@$(STAGES) run lint
 
 test-cluster: ## the image and the chart on a real Kubernetes node; needs root
-	@$(STAGES) run cluster scenarios applications upgrades
+	@$(STAGES) run cluster scenarios applications-cluster upgrades
 
 test-nodes: ## outages, a reboot and a restore on three nodes; needs root
 	@$(STAGES) run nodes recovery

@@ -106,7 +106,7 @@ lint_java() {
 
 lint_python() {
 	flask=test/agreement/testdata/app.py
-	set -- test/{e2e,lifecycle}/testdata/*.py mesh/kuma/testdata/*.py examples/python/*.py \
+	set -- test/{applications,e2e,lifecycle}/testdata/*.py mesh/kuma/testdata/*.py examples/python/*.py \
 		test/cluster/testdata/lifecycle/*.py
 	"$CHANCERY_TOOLS/py-lint" -m ruff check --no-cache --line-length 120 "$@" test/site/*.py "$flask"
 	"$CHANCERY_TOOLS/py-lint" -m ruff format --no-cache --line-length 120 --diff "$@" test/site/*.py "$flask"

@@ -4,14 +4,11 @@ import (
 	"crypto/tls"
 	"crypto/x509/pkix"
 	"errors"
-	"fmt"
 	"io"
 	"net"
 	"net/netip"
 	"os"
-	"os/exec"
 	"path/filepath"
-	"runtime"
 	"strings"
 	"sync"
 	"testing"
@@ -25,43 +22,15 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 
 	"github.com/chancery-project/chancery/internal/testenv"
+	"github.com/chancery-project/chancery/test/internal/namespace"
 )
 
 // This file gives a real ztunnel what it needs besides a CA: network namespaces, a CNI node agent, and workloads.
 
 // netns is a network namespace that lasts as long as the test.
-type netns struct{ *os.File }
+type netns struct{ namespace.Network }
 
-// onOwnThread runs f, which may enter another network namespace, and then returns the thread to its own. Discarding
-// the thread instead would kill any process that another test had started from it with Pdeathsig.
-func onOwnThread(f func() error) error {
-	runtime.LockOSThread()
-	home, err := os.Open("/proc/thread-self/ns/net")
-	if err != nil {
-		runtime.UnlockOSThread()
-		return err
-	}
-	defer home.Close()
-	err = f()
-	if stuck := unix.Setns(int(home.Fd()), unix.CLONE_NEWNET); stuck != nil {
-		return errors.Join(err, stuck) // the thread stays locked
-	}
-	runtime.UnlockOSThread()
-	return err
-}
-
-func newNetns(t *testing.T) (n netns) {
-	t.Helper()
-	check(t, onOwnThread(func() (err error) {
-		if err = unix.Unshare(unix.CLONE_NEWNET); err == nil {
-			n.File, err = os.Open("/proc/thread-self/ns/net")
-		}
-		return err
-	}))
-	t.Cleanup(func() { n.Close() })
-	n.ip(t, "link set lo up")
-	return n
-}
+func newNetns(t *testing.T) netns { return netns{namespace.NewNetwork(t)} }
 
 func check(t testing.TB, err error) {
 	t.Helper()
@@ -70,31 +39,10 @@ func check(t testing.TB, err error) {
 	}
 }
 
-func (n netns) path() string { return fmt.Sprintf("/proc/%d/fd/%d", os.Getpid(), n.Fd()) }
-
-func (n netns) do(f func() error) error {
-	return onOwnThread(func() error {
-		if err := unix.Setns(int(n.Fd()), unix.CLONE_NEWNET); err != nil {
-			return err
-		}
-		return f()
-	})
-}
-
-func (n netns) ip(t *testing.T, args string) {
-	t.Helper()
-	out, err := exec.Command("nsenter", append([]string{"--net=" + n.path(), "ip"}, strings.Fields(args)...)...).CombinedOutput()
-	if err != nil {
-		t.Fatalf("ip %s: %v: %s", args, err, out)
-	}
-}
-
-func (n netns) listen(t *testing.T, addr string) (l net.Listener) {
-	t.Helper()
-	check(t, n.do(func() (err error) { l, err = net.Listen("tcp", addr); return err }))
-	t.Cleanup(func() { l.Close() })
-	return l
-}
+func (n netns) path() string                                  { return n.Path() }
+func (n netns) do(f func() error) error                       { return n.Do(f) }
+func (n netns) ip(t *testing.T, args string)                  { n.IP(t, args) }
+func (n netns) listen(t *testing.T, addr string) net.Listener { return n.Listen(t, addr) }
 
 // Dial implements proxy.Dialer.
 func (n netns) Dial(network, addr string) (c net.Conn, err error) {

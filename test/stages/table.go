@@ -55,9 +55,10 @@ var (
 	lifecycle = []string{"test/lifecycle"}
 
 	// The long tests of these packages have stages of their own.
-	server      = []string{"server"}
-	isolation   = []string{"test/isolation"}
-	certManager = []string{"test/certmanager"}
+	server       = []string{"server"}
+	isolation    = []string{"test/isolation"}
+	certManager  = []string{"test/certmanager"}
+	applications = []string{"test/applications"}
 )
 
 // Many tests wait for a process or the disk, so more of them run at once than there are processors.
@@ -215,7 +216,7 @@ var ciStages = []stage{{
 		"TestCluster/traffic|reinstall|sources", "TestThreeNodes", "TestApplications", "TestGitOps", "TestUpgrade",
 		"TestRelease", "TestTwoClusters", "TestPostQuantumInjection", "TestLogins", "TestKeystorePod", "TestRecovery",
 		"TestLifecycle", "TestCost", "TestZtunnel", "TestDisasters", "TestAnUpgradeWaitsForOutdatedProxies",
-		"TestSecrets", "TestRestarts",
+		"TestSecrets", "TestRestarts", "TestInjectedPodsOutlastAnUpgrade",
 	}}},
 }, {
 	Name: "rotation", Suite: "ci", Tools: commonTools, Binary: true,
@@ -317,18 +318,23 @@ var fullStages = []stage{{
 	covers: "traffic, a reinstallation, repairs and changes of the root's source on one node",
 	Steps:  []step{{Packages: cluster, Long: true, Only: []string{"TestCluster"}}},
 }, {
-	Name: "applications", Suite: "full", Root: true, Binary: true,
+	Name: "applications-cluster", Suite: "full", Root: true, Binary: true,
 	Tools:  with(nodeTools, "nginx", "postgresql", "bao", newestRelease),
 	covers: "real applications, logins and post-quantum keys on one node",
 	Steps: []step{{Packages: cluster, Long: true, Only: []string{
 		"TestApplications", "TestPostQuantumInjection", "TestLogins", "TestZtunnel",
 	}}},
 }, {
+	Name: "applications", Suite: "full", Root: true, Binary: true,
+	Tools:  []string{"envoy", "applications", "mariadb", "nats-server", "postgresql", "rabbitmq", "redis", "zookeeper"},
+	covers: "databases, brokers and other programs from Debian with and without proxies, through rollouts and failovers",
+	Steps:  []step{{Packages: applications, Long: true}},
+}, {
 	Name: "upgrades", Suite: "full", Root: true, Binary: true,
 	Tools:  with(nodeTools, "helm3", "envoy-oldest", newestRelease),
 	covers: "an upgrade from the newest release, its rollback, its refusal for old proxies, and GitOps on one node",
 	Steps: []step{{Packages: cluster, Long: true, Only: []string{
-		"TestUpgrade", "TestAnUpgradeWaitsForOutdatedProxies", "TestGitOps",
+		"TestUpgrade", "TestAnUpgradeWaitsForOutdatedProxies", "TestInjectedPodsOutlastAnUpgrade", "TestGitOps",
 	}}},
 }, {
 	Name: "two-clusters", Suite: "full", Tools: nodeTools, Root: true, Binary: true,
@@ -432,8 +438,8 @@ var fullStages = []stage{{
 	Tools:  with(packageTools, "py-spiffe", "helm3", newestRelease),
 	covers: "the long forms of all other tests, such as proxies, size limits and a fleet's return",
 	Steps: []step{
-		{Packages: slices.Concat(ordinary, except(core), except(server), except(isolation), except(certManager), e2e,
-			demo), Kind: longTests, Long: true,
+		{Packages: slices.Concat(ordinary, except(core), except(server), except(isolation), except(certManager),
+			except(applications), e2e, demo), Kind: longTests, Long: true,
 			Except: slices.Concat(fleet, rings, ringClusters, sourceRings, programTests), Flags: manyPackages},
 		{Packages: []string{"agent"}, Only: fleet, Long: true},
 	},

@@ -11,7 +11,8 @@
 # conda-forge     kubernetes (with Helm), kube-apiserver (that package's), helm3, packaging (GoReleaser, Syft, Cosign),
 #                 registry (crane, skopeo), actionlint, openssl35, jdk, vault, traefik, grpcurl, postgresql-oldest
 # Debian          etcd, postgresql, pgbouncer, softhsm2, prometheus, nginx, swtpm, chromium, shellcheck, runsc (gVisor),
-#                 haproxy, redis, mariadb, nats-server, gnutls, checkstyle
+#                 haproxy, redis, mariadb, nats-server, gnutls, checkstyle, zookeeper, rabbitmq,
+#                 applications (small servers and clients for test/applications)
 # Debian, as root node (the root file system of the test cluster's nodes), debian (one with systemd and rpm),
 #                 host (one with systemd, PostgreSQL, nginx, Python and py-spiffe)
 # Maven Central   java-spiffe (Java with that library), through conda-forge's Maven
@@ -54,12 +55,14 @@ readonly TRAEFIK_PACKAGE=traefik=3.7.1
 readonly GRPCURL_PACKAGE=grpcurl=1.9.3
 readonly DEBIAN_PACKAGES=systemd,rpm
 readonly HOST_PACKAGES=systemd,curl,logrotate,nginx,libnginx-mod-stream,openssl,postgresql,python3
+readonly APPLICATION_PACKAGES=(amqp-tools libnats3.4 memcached mosquitto mosquitto-clients netcat-openbsd rsync rsyslog
+	vsftpd python3-{grpcio,kazoo,six,stomp})
 readonly NODE_PACKAGES=containerd,runc,containernetworking-plugins,iptables,iproute2,conntrack,mount,procps,jq,busybox-static
 
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 readonly DEFAULT_TOOLS=(envoy envoy-oldest kubernetes kube-apiserver etcd helm3 softhsm2 postgresql pgbouncer prometheus nginx
 	swtpm bao py-spiffe py-flask certificaterequests.yaml cert-manager.yaml chromium node nodejs runsc openssl35 haproxy
-	redis mariadb jdk vault nats-server gnutls traefik grpcurl java-spiffe host)
+	redis mariadb jdk vault nats-server gnutls traefik grpcurl java-spiffe host zookeeper rabbitmq applications)
 tools=${CHANCERY_TOOLS:-$(cd "$here/../.." && pwd)/.tools}
 export GOTOOLCHAIN=${GOTOOLCHAIN:-go1.27.5} GOWORK=off GOFLAGS=
 export GOGC=400 # the compiler needs a fifth less CPU time, and writes the same code
@@ -89,7 +92,8 @@ recipe() {
 	cert-manager) cat "$here"/cert-manager/{go.mod,go.sum,*.go} ;;
 	softhsm2) echo "softhsm2 of the distribution, recipe 1" ;;
 	pgbouncer | prometheus | nginx | swtpm | etcd | runsc | haproxy | redis | mariadb | checkstyle) echo "$1 of the distribution, recipe 1" ;;
-	postgresql | nats-server | gnutls) echo "$1 of the distribution, recipe 1" ;;
+	postgresql | nats-server | gnutls | zookeeper | rabbitmq) echo "$1 of the distribution, recipe 1" ;;
+	applications) echo "${APPLICATION_PACKAGES[*]} of the distribution" ;;
 	released*) commit_of "$1" && echo ldflags-1 ;;
 	kubernetes | kube-apiserver) echo "${KUBERNETES_PACKAGES[*]}" ;;
 	helm3) echo "$HELM3_PACKAGE" ;;
@@ -387,6 +391,43 @@ install_nats_server() {
 
 install_gnutls() { unpack_programs gnutls gnutls-bin; }
 
+install_applications() { unpack_programs applications "${APPLICATION_PACKAGES[@]}"; }
+
+# `zookeeper CONFIG` runs a server on the tool jdk.
+install_zookeeper() {
+	install_one jdk && with_apt download_zookeeper "$tools/zookeeper-packages" || return 1
+	cat >"$tools/.new-zookeeper" <<-'WRAPPER'
+		#!/bin/sh
+		jars=$0-packages/usr/share/java
+		main=org.apache.zookeeper.server.quorum.QuorumPeerMain
+		[ "$1" != --version ] || main=org.apache.zookeeper.version.VersionInfoMain
+		exec "$(dirname "$0")/jdk/bin/java" -XX:TieredStopAtLevel=1 -XX:+UseSerialGC -Xmx64m \
+			-cp "$jars/slf4j-simple.jar:$jars/*" "$main" "$@"
+	WRAPPER
+	chmod 755 "$tools/.new-zookeeper"
+	mv -f "$tools/.new-zookeeper" "$tools/zookeeper"
+}
+
+download_zookeeper() {
+	apt-get "${apt[@]}" download lib{zookeeper,commons-io,dropwizard-metrics,netty,slf4j,snappy}-java
+}
+
+# `rabbitmq PROGRAM ARG...` runs one of RabbitMQ's or Erlang's programs.
+install_rabbitmq() {
+	local dir=$tools/rabbitmq-packages
+	with_apt download_with_libraries "$dir" rabbitmq-server \
+		erlang-{asn1,base,crypto,eldap,inets,mnesia,os-mon,public-key,runtime-tools,ssl,syntax-tools,tools,xmerl} || return 1
+	sed -i "s|ROOTDIR=/usr/|ROOTDIR='$dir'/usr/|" "$dir/usr/lib/erlang/bin/erl" || return 1
+	cat >"$tools/.new-rabbitmq" <<-WRAPPER
+		#!/bin/sh
+		export LD_LIBRARY_PATH='$(compgen -G "$dir/usr/lib/*-linux-gnu*" || echo "$dir/usr/lib")'
+		export PATH="$(compgen -G "$dir/usr/lib/rabbitmq/lib/*/sbin"):$dir/usr/bin:\$PATH"
+		exec "\$@"
+	WRAPPER
+	chmod 755 "$tools/.new-rabbitmq"
+	mv -f "$tools/.new-rabbitmq" "$tools/rabbitmq"
+}
+
 install_runsc() { unpack "$tools/runsc-packages" runsc && ln -sfn runsc-packages/usr/bin/runsc "$tools/runsc"; }
 
 install_nodejs() { command -v node >/dev/null && ln -sfn "$(node -p process.execPath)" "$tools/nodejs"; }
@@ -533,12 +574,14 @@ version_of() {
 	released*) [[ -x $tools/$1/chancery ]] && commit_of "$1" ;;
 	kubernetes) "$tools/kubernetes/bin/kubelet" --version ;;
 	prometheus) [[ -x $tools/$1/usr/bin/promtool ]] && "$tools/$1/usr/bin/prometheus" --version ;;
-	nodejs | runsc | checkstyle | nats-server) "$tools/$1" --version ;;
+	nodejs | runsc | checkstyle | nats-server | zookeeper) "$tools/$1" --version ;;
 	nginx) "$tools/nginx" -v 2>&1 ;;
 	haproxy) "$tools/$1" haproxy -v ;;
 	redis) "$tools/$1" redis-server --version ;;
 	mariadb) "$tools/$1" mariadb --version >/dev/null && "$tools/$1" mariadbd --version ;;
 	gnutls) "$tools/$1" gnutls-cli --version ;;
+	applications) "$tools/$1" mosquitto -h | grep version ;;
+	rabbitmq) "$tools/$1" erl -noshell -eval 'halt().' && (cd "$tools/$1-packages/usr/lib/rabbitmq/lib" && echo *) ;;
 	jdk) "$tools/$1/bin/java" --version ;;
 	java-spiffe) "$tools/$1" --version >/dev/null && (cd "$tools/$1.jars" && compgen -G 'java-spiffe-provider-*') ;;
 	vault | traefik) "$tools/$1/bin/$1" version ;;
@@ -580,7 +623,7 @@ how_to() {
 	java-spiffe) echo "needs micromamba, mamba or conda on PATH, and Maven Central" ;;
 	js-lint | nodejs) echo "needs Node.js 20.19 or newer, with npm" ;;
 	shellcheck | chromium) echo "needs the Debian package $1" ;;
-	etcd | prometheus | nginx | swtpm | pgbouncer | runsc | haproxy | redis | mariadb | nats-server | gnutls | checkstyle) echo "needs apt-get and Debian's package repository; see $tools/.apt.log" ;;
+	etcd | prometheus | nginx | swtpm | pgbouncer | runsc | haproxy | redis | mariadb | nats-server | gnutls | checkstyle | zookeeper | rabbitmq | applications) echo "needs apt-get and Debian's package repository; see $tools/.apt.log" ;;
 	node | debian | host) echo "needs root and the Debian package mmdebstrap" ;;
 	*) echo "needs Go 1.26 or newer, a Go module proxy for $GOTOOLCHAIN and the modules, and 4 GB of disk for the build cache; try: cd test/tools && GOTOOLCHAIN=$GOTOOLCHAIN go version" ;;
 	esac

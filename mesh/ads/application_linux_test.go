@@ -1,6 +1,7 @@
 package ads_test
 
 import (
+	"bufio"
 	"bytes"
 	"fmt"
 	"io"
@@ -33,7 +34,7 @@ func (w *podPair) startCapturedWeb(ports ...uint16) {
 	w.web.awaitReady()
 }
 
-// serveNamingPeer starts an application that answers a client's first byte with the address that it sees, and then
+// serveNamingPeer starts an application that answers a client's first line with the address that it sees, and then
 // calls handle.
 func (p *pod) serveNamingPeer(port int, handle func(net.Conn)) {
 	var l net.Listener
@@ -47,7 +48,7 @@ func (p *pod) serveNamingPeer(port int, handle func(net.Conn)) {
 		for c, err := l.Accept(); err == nil; c, err = l.Accept() {
 			go func() {
 				defer c.Close()
-				c.Read(make([]byte, 1))
+				bufio.NewReader(c).ReadString('\n')
 				fmt.Fprintln(c, c.RemoteAddr().(*net.TCPAddr).IP)
 				handle(c)
 			}()
@@ -62,7 +63,7 @@ func (w *podPair) askPeerName(address string) (net.Conn, string) {
 	conn, err := w.client.dial(uncaptured, address)
 	must(w.web.t, err)
 	w.web.t.Cleanup(func() { conn.Close() })
-	fmt.Fprint(conn, "?")
+	fmt.Fprint(conn, "? who am I\r\n") // long enough for the proxy to tell it from TLS and HTTP
 	return conn, readLine(conn)
 }
 

@@ -42,6 +42,8 @@ var direct = map[string]string{
 	"machine/selector/engine.go":      localSocket,
 	"mesh/capture/request.go":         localSocket,
 	"mesh/capture/verify_linux.go":    ownHost,
+	"mesh/capture/source_linux.go":    ownHost,
+	"mesh/capture/apply_other.go":     ownHost,
 	"mesh/inject/probe/probe.go":      ownHost,
 	"internal/process/systemd.go":     localSocket,
 	"sds/svidclient/client.go":        localSocket,

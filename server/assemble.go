@@ -167,6 +167,6 @@ func (s *Server) assembleInspection(byName map[string]csr.ClusterConfig) {
 		Replica: c.Storage.store.Replica(), Domain: state.domain, Authority: state.authority, Rows: state.rows,
 		Ready: s.readiness.ready, Revocations: d, Profile: c.profile, Agents: d.Agents(), Clusters: byName,
 		Notices: s.hooks.PodNotices, Policies: s.hooks.PodPolicies, PodIDs: s.podIDs, Log: log,
-		Workloads: s.workloads, Refusals: refusals,
+		Workloads: s.workloads, Refusals: refusals, BlockedRestart: s.restarts.blocked,
 	})
 }

@@ -43,6 +43,15 @@ type podRestarts struct {
 	evidence   *restarts.Evidence // nil if no cluster's pods are followed
 	components []Component
 	checks     []health.Check
+	cluster    string // whose pods evidence follows
+}
+
+// blocked says why the pod NAMESPACE/NAME needs a restart that it does not get, or returns "".
+func (r podRestarts) blocked(cluster, pod string) string {
+	if r.evidence == nil || cluster != r.cluster {
+		return ""
+	}
+	return r.evidence.Blocked(pod)
 }
 
 // restartInputs are the components that restarts consult, besides the replica's state.
@@ -93,6 +102,7 @@ func openRestarts(s *replicaState, in restartInputs) (r podRestarts, _ error) {
 	case o.Cluster != nil:
 		controller := restarts.New(o)
 		r.evidence = controller.Evidence
+		r.cluster = c.restarts.cluster
 		r.components = append(r.components, controller.Run)
 		r.checks = append(r.checks, controller.Evidence.Problems)
 	case o.Settings.Enabled:

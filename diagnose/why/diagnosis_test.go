@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/rotate/restarts"
 )
 
 const web = "spiffe://example.org/ns/foo/sa/web"
@@ -109,6 +110,8 @@ var cases = []struct {
 			}},
 		}}})
 	}, Unhealthy, "but there is a problem: it cannot keep a proxy running: OOMKilled"},
+	{"blocked restart", func(s *podFacts) { s.ProgramFailures = []string{restarts.BlockedPrefix + "a budget"} },
+		Unhealthy, "problem reload: its restart is blocked: a budget"},
 	{"refused agent", func(s *podFacts) { s.Agents = nil; s.Refusals = refusal("agent", "", "AGENT_UNSUPPORTED", 1) },
 		Unhealthy, "has a problem: the server refuses its agent"},
 	{"agent refused before its upgrade", func(s *podFacts) {

@@ -6,6 +6,7 @@ import (
 	"github.com/chancery-project/chancery/api/syncwire"
 	"github.com/chancery-project/chancery/ca/document/wait"
 	"github.com/chancery-project/chancery/ca/statusrecord"
+	"github.com/chancery-project/chancery/rotate/restarts"
 )
 
 // checkPrograms reports the failures that the agent has seen, and the rotation that waits for the workload.
@@ -20,6 +21,8 @@ func checkPrograms(r *Report, answers []*answer) {
 			case strings.Contains(failure, syncwire.LacksSVID) && a.Workloads != nil: // checkWorkloads reports it
 			case strings.Contains(failure, syncwire.LacksSVID):
 				r.Add("delivery", Problem, "fix the stated cause; restart a program that hangs", "%s", failure)
+			case strings.HasPrefix(failure, restarts.BlockedPrefix):
+				r.Add("reload", Problem, "correct that, or restart the pod yourself", "%s", failure)
 			default:
 				r.Add("program", Problem, "correct the program's configuration or its reload", "%s", failure)
 			}

@@ -108,7 +108,8 @@ func crashIn(s *corev1.ContainerStatus, sandbox int64) *Crash {
 	if last == nil {
 		return nil
 	}
-	began, ended := last.StartedAt.Unix(), last.FinishedAt.Unix()
+	began := last.StartedAt.Unix()
+	ended := last.FinishedAt.Unix()
 	if began <= 0 { // it could not be started
 		began = ended
 	}

@@ -62,6 +62,7 @@ func TestADryRunLogsWhatEnforcingCloses(t *testing.T) {
 		open["plain"] = w.openTCP(nil)
 		enforce := func(prefix string) {
 			w.web.enforce(permissive, authorize(prefix+"deny", policy.Deny, fromAccount("denied")),
+				authorize("sends-later-connections-through-the-precheck", policy.Deny, fromAccount("nobody")),
 				authorize(prefix+"allow", policy.Allow, fromAccount("allowed"), fromAccount("denied")))
 		}
 

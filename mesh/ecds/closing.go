@@ -113,9 +113,11 @@ func (c *orders) resource() *resource {
 
 // filterWith returns closer.Filter or closer.MarkFilter, with some orders as its configuration.
 func filterWith(name string, orders closer.Orders) *resource {
-	code, onFailure := closer.Module(), wasmv3.FailurePolicy_FAIL_CLOSED
+	code := closer.Module()
+	onFailure := wasmv3.FailurePolicy_FAIL_CLOSED
 	if name == closer.MarkFilter {
-		code, onFailure = closer.Marker(), wasmv3.FailurePolicy_FAIL_OPEN
+		code = closer.Marker()
+		onFailure = wasmv3.FailurePolicy_FAIL_OPEN
 	}
 	module := &corev3.DataSource{Specifier: &corev3.DataSource_InlineBytes{InlineBytes: code}}
 	// Encoding these messages cannot fail: their only text is constant.

@@ -57,7 +57,8 @@ type Rejection struct{ Resource, Consumer, Why string }
 // NewWorkload returns a workload without policies.
 func NewWorkload(logger *slog.Logger) *Workload {
 	w := &Workload{logger: cmp.Or(logger, slog.New(slog.DiscardHandler)), processes: map[consumers.Process]*process{}}
-	w.closing.name, w.marking.name = closer.Filter, closer.MarkFilter
+	w.closing.name = closer.Filter
+	w.marking.name = closer.MarkFilter
 	w.waiting = time.AfterFunc(firstPoliciesTimeout, func() {
 		w.mu.Lock()
 		defer w.mu.Unlock()

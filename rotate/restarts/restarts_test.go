@@ -161,6 +161,7 @@ func TestNothingIsEvictedWithoutTheRight(t *testing.T) {
 			f.run(time.Minute)
 			contains(t, f.waits(), "needs action", want)
 			contains(t, f.findings(), want)
+			contains(t, f.evidence().Blocked(f.pods[0].Key()), BlockedPrefix, "needs action", want)
 			for _, p := range f.pods { // a container that restarts is evidence too
 				p.Reads[0].Started = time.Now()
 			}
@@ -205,10 +206,14 @@ func TestAFailedRestartCostsOnePod(t *testing.T) {
 			if _, what := f.evidence().Failure(r, time.Now()); what != "" {
 				t.Errorf("before the timeout: %s", what)
 			}
+			if why := f.evidence().Blocked(f.pods[0].Key()); why != "" {
+				t.Errorf("before the timeout: %s", why)
+			}
 			f.run(time.Minute)
 			_, what := f.evidence().Failure(r, time.Now())
 			contains(t, what, "Deployment a/web", want)
 			contains(t, f.findings(), "restart.blocked warning", want)
+			contains(t, f.evidence().Blocked(f.pods[0].Key()), BlockedPrefix, want)
 			f.startServers()
 			if f.run(15 * time.Minute); w.evictions != 1 || f.waits() == "" {
 				t.Fatalf("%d evictions; the gate waits for %q", w.evictions, f.waits())
@@ -313,6 +318,10 @@ func TestATheftLeavesBlockedOwnersBehind(t *testing.T) {
 		contains(t, f.findings(), "restart.blocked critical", "pod a/budget-")
 		f.run(15 * time.Minute)
 		contains(t, f.findings(), "restart.blocked critical", "pod a/budget-", "pod b/broken-")
+		contains(t, f.evidence().Blocked(f.podsOf(budget)[0].Key()), BlockedPrefix, "disruption budget")
+		if why := f.evidence().Blocked(f.podsOf(large)[0].Key()); why != "" {
+			t.Errorf("a pod that has restarted: %s", why)
+		}
 		contains(t, fmt.Sprint(f.evidence().Foresee(f.state(), false, time.Now()).Obstacles), "disruption budget")
 		budget.budget, broken.broken = false, false
 		f.run(5 * time.Minute)

@@ -114,7 +114,7 @@ func TestWhy(t *testing.T) {
 	t.Run("cases", func(t *testing.T) {
 		for name, test := range map[string]func(*testing.T){
 			"pods": s.testPods, "node agent": s.testNodeAgent, "direct client": s.testDirectClient,
-			"NACK": s.testNACK, "machine": s.testMachine,
+			"NACK": s.testNACK, "machine": s.testMachine, "crashing proxy": s.testCrashingProxy,
 		} {
 			t.Run(name, func(t *testing.T) { t.Parallel(); test(t) })
 		}

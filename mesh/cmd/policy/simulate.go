@@ -109,8 +109,8 @@ func (s *simulateFlags) run(ctx context.Context, stdin io.Reader) (*simulation, 
 	if err != nil {
 		return nil, err
 	}
-	r := &replayer{simulateFlags: s, judges: newJudges(in, &s.chosen, own)}
-	r.tally, r.certain = newReplayTally(s.all), newReplayTally(s.all)
+	r := &replayer{simulateFlags: s, judges: newJudges(in, &s.chosen, own), tally: newReplayTally(s.all)}
+	r.certain = newReplayTally(s.all)
 	if s.to != "" {
 		if j := r.judges.of(s.to); j.err != nil {
 			return nil, fmt.Errorf("--for: %w", j.err)

@@ -37,6 +37,11 @@ func (s *Service) describePrograms(w *subject, resp *adminv1.InspectWorkloadResp
 			resp.ProgramFailures = append(resp.ProgramFailures, f.Process+" "+f.Why)
 		}
 	}
+	if blocked := s.config.BlockedRestart; blocked != nil && !w.isMachine() {
+		if why := blocked(w.cluster, w.pod()); why != "" {
+			resp.ProgramFailures = append(resp.ProgramFailures, why)
+		}
+	}
 	for _, p := range ledger.Programs.Assurances(w.owns) {
 		resp.Assurances = append(resp.Assurances, p.Process+": "+inWords(p.Why))
 	}

@@ -57,6 +57,9 @@ type Config struct {
 	Notices func(cluster, namespace, pod string) []enforcement.Notice
 	// Policies returns the generation of the policies that an agent has for a pod, and their problem. Optional.
 	Policies func(a hub.Agent, namespace, pod string) (generation uint64, problem string)
+	// BlockedRestart says why the pod NAMESPACE/NAME needs a restart that it does not get, or returns "". Optional.
+	BlockedRestart func(cluster, pod string) string
+
 	PodIDs   PodIDs
 	Log      IssuanceLog // optional
 	Refusals *Refusals

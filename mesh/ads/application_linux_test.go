@@ -2,7 +2,6 @@ package ads_test
 
 import (
 	"bufio"
-	"bytes"
 	"fmt"
 	"io"
 	"net"
@@ -131,29 +130,35 @@ func TestTranslatedConnectionsOutlastASilence(t *testing.T) {
 		t.Skip("waits for 45 s; set CHANCERY_FULL=1")
 	}
 	withPodPair(t, func(t *testing.T, w *podPair) {
-		const silence, size = 45 * time.Second, 16 << 20
+		const silence, step = 45 * time.Second, 32 << 10
 		w.web.serveNamingPeer(7000, func(net.Conn) { time.Sleep(silence) })
 		w.web.serveNamingPeer(7001, func(c net.Conn) {
-			c.Read(make([]byte, 1))
-			c.Write(bytes.Repeat([]byte{'x'}, size))
+			var size int
+			fmt.Fscanln(c, &size)
+			c.Write(make([]byte, size))
 		})
 		w.startCapturedWeb(7000, 7001)
 		w.web.setNetSysctl("netfilter/nf_conntrack_tcp_timeout_close_wait", "30")
-		// The proxy's probes then meet a reset, while it has not yet read all that the application left behind.
 		w.web.setNetSysctl("ipv4/tcp_fin_timeout", "1")
-		w.web.setNetSysctl("ipv4/tcp_rmem", "4096 33554432 33554432")
-
-		waiting, stalled := w.openAsRemote(7000), w.openAsRemote(7001)
-		must(t, waiting.(*net.TCPConn).CloseWrite())
-		fmt.Fprint(stalled, "?")
-		for _, c := range []struct {
-			conn net.Conn
-			want int64
-		}{{waiting, 0}, {stalled, size}} {
-			c.conn.SetDeadline(time.Now().Add(silence + process.Timeout))
-			if n, err := io.Copy(io.Discard, c.conn); n != c.want || err != nil {
-				t.Errorf("from %s: %d bytes, want %d and the end: %v", c.conn.RemoteAddr(), n, c.want, err)
+		expectEnd := func(conn net.Conn, want int) {
+			conn.SetDeadline(time.Now().Add(silence + process.Timeout))
+			if n, err := io.Copy(io.Discard, conn); n != int64(want) || err != nil {
+				t.Errorf("from %s: %d bytes, want %d and the end: %v", conn.RemoteAddr(), n, want, err)
 			}
+		}
+
+		// Some of these downloads end in the proxy's receive buffer. The application's socket is then gone, and the
+		// proxy's keepalive probe meets a reset while it still has data to read.
+		stalled := map[int]net.Conn{}
+		for size := step; size <= 2<<20; size += step {
+			stalled[size] = w.openAsRemote(7001)
+			fmt.Fprintln(stalled[size], size)
+		}
+		waiting := w.openAsRemote(7000)
+		must(t, waiting.(*net.TCPConn).CloseWrite())
+		expectEnd(waiting, 0)
+		for size, conn := range stalled {
+			expectEnd(conn, size)
 		}
 	})
 }

@@ -39,7 +39,7 @@ func (k *webhookCluster) testQoS(t *testing.T) {
 		}
 		plain := admit("disabled")
 		injected := admit("enabled")
-		if len(injected.Spec.InitContainers) != 1 || injected.Status.QOSClass != plain.Status.QOSClass {
+		if len(injected.Spec.InitContainers) != 3 || injected.Status.QOSClass != plain.Status.QOSClass {
 			t.Errorf("%+v: the pod is %s, but %s with %d injected containers", c, plain.Status.QOSClass,
 				injected.Status.QOSClass, len(injected.Spec.InitContainers))
 		}

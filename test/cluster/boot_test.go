@@ -28,6 +28,7 @@ type cluster struct {
 	started, stepStarted time.Time
 	failedAt             atomic.Pointer[time.Time] // of the first lost request that has not been reported
 	diskFullSince        time.Time                 // zero while the first node's agent has space
+	upgrades             [][2]time.Time            // when each upgrade or rollback began and ended
 	reported             bool
 }
 

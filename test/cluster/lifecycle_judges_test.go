@@ -177,6 +177,10 @@ func (j *judges) reportLosses(n *node) {
 		j.read[task] += len(fresh)
 		failed := slices.DeleteFunc(slices.Clone(fresh), func(l logLine) bool { return strings.HasPrefix(l.text, "ok") })
 		j.successes += len(fresh) - len(failed)
+		if len(failed) > 0 && drainedByUpgrade(n, failed[0]) {
+			n.Logf("as the upgrade steps announce, %s %s", failed[0].source, failed[0].text)
+			failed = failed[1:]
+		}
 		j.failures += len(failed)
 		if len(failed) > 0 {
 			first := failed[0]
@@ -184,4 +188,17 @@ func (j *judges) reportLosses(n *node) {
 			n.Errorf("%s %s %s (failures: %d)", first.at.UTC().Format(clock), first.source, first.text, len(failed))
 		}
 	}
+}
+
+// drainedByUpgrade reports whether a held connection was open during an upgrade, and was cut when Envoy's drain time
+// ended. This release detects protocols in other filters than the last, so an upgrade replaces the listeners.
+func drainedByUpgrade(n *node, failure logLine) bool {
+	const drainTime = 10 * time.Minute
+	_, rest, _ := strings.Cut(failure.text, "the connection was cut after ")
+	text, _, _ := strings.Cut(rest, ":")
+	age, err := time.ParseDuration(text)
+	return err == nil && slices.ContainsFunc(n.upgrades, func(u [2]time.Time) bool {
+		drainBegan := failure.at.Add(-drainTime)
+		return age >= drainTime && drainBegan.After(u[0]) && drainBegan.Before(u[1].Add(settling))
+	})
 }

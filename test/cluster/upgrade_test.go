@@ -22,10 +22,20 @@ const (
 
 	showRotation = "admin rotate status -o json 2>/dev/null | jq -c '.rotation | {id, phase}'"
 	showFormat   = "admin state upgrade --dry-run -o json 2>/dev/null | jq .from"
+
+	// proxyStats defines a function that prints the statistics of all injected proxies that match a pattern. The
+	// example's Envoys have another admin port.
+	proxyStats = `stats() { for pid in $(pgrep -f '^envoy '); do
+			nsenter -n -t "$pid" busybox wget -qO- "http://127.0.0.1:15000/stats?filter=$1" 2>/dev/null || true
+		done; }
+		`
+	showConnected = proxyStats + `stats 'connected_state|listeners_warming' | grep -E 'state: 0|warming: [1-9]' ||
+		echo 'all connected'`
 )
 
 // TestUpgrade upgrades the last release, rolls back with Helm alone, and upgrades again. All that happens during a root
-// rotation that has moved some identities. No request may be lost, and no connection closed or drained.
+// rotation that has moved some identities. No request may be lost. Connections may be drained only when the agent
+// changes its release, and must stay open until that drain ends.
 func TestUpgrade(t *testing.T) {
 	if !process.Full() {
 		t.Skip("set CHANCERY_FULL=1")
@@ -49,8 +59,7 @@ func TestUpgrade(t *testing.T) {
 	n.sh("admin rotate start --root --now --namespace back")
 	n.await(showRotation, `"phase":"issue"`)
 	rotation := n.sh(showRotation)
-	draining, _ := countDraining(n)
-	removed := 0 // the listeners of each proxy that the rollback has removed
+	draining := countDraining(n)
 	expectUndisturbed := func() {
 		n.Helper()
 		fromMachine()
@@ -58,13 +67,20 @@ func TestUpgrade(t *testing.T) {
 		j.awaitProgress(n)
 		j.reportLosses(n)
 		expectNoCrash(n)
-		if now, proxies := countDraining(n); now > draining+removed*proxies {
-			n.Errorf("the proxies drain %d listeners and chains, and drained %d before the upgrade", now, draining)
+		if now := countDraining(n); now > draining {
+			n.Errorf("the proxies drain %d listeners and chains, but only %d for the change of release", now, draining)
 		}
+	}
+	change := func(command string) {
+		upgrade(n, 2, command)
+		n.await(showConnected, "all connected")
+		j.awaitProgress(n)
+		draining = countDraining(n)
+		n.Log(n.sh(proxyStats + "stats 'listener_manager.(total|listener_(added|modified|removed|in_place))'"))
 	}
 	upgradeToCurrent := func() {
 		checkOut(n, "/src/deploy/helm/chancery", "/images/chancery-*/chancery")
-		upgrade(n, 2, inCheckout+n.documented(guide, "Upgrade"))
+		change(inCheckout + n.documented(guide, "Upgrade"))
 		expectOutput(n, showFormat, "14")
 		expectOutput(n, showRotation, rotation)
 	}
@@ -76,8 +92,7 @@ func TestUpgrade(t *testing.T) {
 	deployNewcomer(n, j)
 
 	n.step("roll back")
-	removed = 3 // the release has those for ServiceEntries only with mesh.egressNamespaces; no call uses them here
-	upgrade(n, 2, "helm rollback chancery 1 -n chancery --wait")
+	change("helm rollback chancery 1 -n chancery --wait")
 	checkOut(n, "/images/released/chart", releasedBinary)
 	expectOutput(n, showFormat, "14")
 	expectOutput(n, showRotation, rotation)
@@ -145,18 +160,15 @@ func deployNewcomer(n *node, j *judges) {
 	j.pods++
 }
 
-// countDraining returns how many listeners and filter chains the injected proxies drain, and the number of those
-// proxies. Envoy closes their connections only after ten minutes, which is later than the test ends.
-func countDraining(n *node) (total, proxies int) {
+// countDraining returns how many listeners and filter chains the injected proxies drain. Envoy closes their connections
+// only after ten minutes.
+func countDraining(n *node) (total int) {
 	n.Helper()
-	stats := n.sh(`for pid in $(pgrep -f '^envoy '); do # the example's Envoys have another admin port
-			nsenter -n -t "$pid" busybox wget -qO- \
-				'http://127.0.0.1:15000/stats?filter=listener_manager.total_.*_draining' 2>/dev/null || true
-		done`)
+	stats := n.sh(proxyStats + "stats 'listener_manager.total_.*_draining'")
 	lines := strings.Split(stats, "\n")
 	if len(lines) < 4 || len(lines)%2 != 0 {
 		n.Errorf("want two gauges of each proxy, and at least two proxies, got:\n%s", stats)
-		return 0, 0
+		return 0
 	}
 	for _, line := range lines {
 		_, value, _ := strings.Cut(line, ": ")
@@ -164,7 +176,7 @@ func countDraining(n *node) (total, proxies int) {
 		n.check(err)
 		total += count
 	}
-	return total, len(lines) / 2
+	return total
 }
 
 func expectOutput(n *node, script, want string) {
@@ -206,6 +218,7 @@ func installRelease(n *node, dir, flags string) {
 // upgrade runs a command that must replace all servers and agents, and keep the roots.
 func upgrade(n *node, servers int, command string) {
 	n.Helper()
+	defer func(began time.Time) { n.upgrades = append(n.upgrades, [2]time.Time{began, time.Now()}) }(time.Now())
 	const pods = "kubectl get pods -A -l 'app.kubernetes.io/name in (chancery,chancery-agent)'" +
 		" -o jsonpath={.items[*].metadata.uid}"
 	roots := n.sh(showRoots)

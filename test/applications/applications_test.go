@@ -15,11 +15,12 @@ var programs = []struct {
 }{
 	{"http", []int{httpPort, httpAsTCP}, httpMessages},
 	{"dual-stack", []int{7001, 7002}, dualStack},
-	{"syslog", []int{514}, syslog},
+	{"syslog", []int{514, syslogAsTCP}, syslog},
 	{"nats", []int{4222, 6222}, nats},
 	{"ftp", []int{21, ftpAsTCP, ftpDataAsTCP}, ftp},
 	{"redis", []int{6379, 26379}, redis},
 	{"redis-cluster", []int{16379}, redisCluster},
+	{"redis-inline", []int{redisAsTCP}, redisInline},
 	{"postgresql", []int{5432, postgresExcluded}, postgresql},
 	{"rabbitmq", []int{5672, 61613}, rabbitmq},
 	{"zookeeper", []int{2181, 2888, 3888, quorumExcluded, electionExcluded}, zookeeper},
@@ -34,7 +35,7 @@ var programs = []struct {
 
 // These ports are for the remedies: Services declare the first as TCP, and all pods exclude the second from capture.
 var (
-	declaredPorts = []int{httpAsTCP, grpcAsTCP, ftpAsTCP, ftpDataAsTCP}
+	declaredPorts = []int{httpAsTCP, grpcAsTCP, ftpAsTCP, ftpDataAsTCP, redisAsTCP, syslogAsTCP}
 	excludedPorts = []int{postgresExcluded, quorumExcluded, electionExcluded}
 )
 

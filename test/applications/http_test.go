@@ -7,6 +7,7 @@ import (
 	"net"
 	"regexp"
 	"strings"
+	"time"
 )
 
 const (
@@ -31,7 +32,7 @@ var unusualResponses = []struct{ name, response, direct, proxied string }{
 var unusualRequests = []struct{ args, direct, proxied string }{
 	{`-X OPTIONS --request-target '*'`, "OPTIONS *", "404"},
 	{`-X REFRESH`, "REFRESH /", "400"},
-	{`--request-target /é`, "GET /é", failed},
+	{`--request-target /é`, "GET /é", "400"},
 	{`--request-target /a%00`, "GET /a%00", "400"},
 	{`--request-target '/a#b'`, "GET /a#b", "400"},
 	{`--request-target http://server/a`, "GET http://server/a", "GET /a"},
@@ -68,10 +69,20 @@ func httpMessages(r *run) {
 		r.differs(strictHTTP, c.name, statuses(httpPort, c.name), c.direct, c.proxied)
 		r.expect(c.name+", declared as TCP", statuses(httpAsTCP, c.name), c.direct)
 	}
+	r.await("the proxy's log names the cause of 502", func() string {
+		return fmt.Sprint(!r.proxies || strings.Contains(r.a.proxy.Log(), `"response_flags":"UPE"`))
+	}, "true")
 	for _, c := range unusualRequests {
 		r.differs(strictHTTP, c.args, request(httpPort, c.args), c.direct, c.proxied)
 		r.expect(c.args+", declared as TCP", request(httpAsTCP, c.args), c.direct)
 	}
+
+	halfClosed := func(port int) string {
+		return r.sh(r.client, fmt.Sprintf(`printf 'GET /slow HTTP/1.1\r\nHost: server\r\n\r\n' |
+			nc.openbsd -N -w 20 server %d | sed -n 1p`, port))
+	}
+	r.differs(halfClosedHTTP, "a half-closed request", halfClosed(httpPort), "HTTP/1.1 200 OK", "")
+	r.expect("a half-closed request, declared as TCP", halfClosed(httpAsTCP), "HTTP/1.1 200 OK")
 }
 
 // serveHTTP does without net/http, which would correct the messages.
@@ -98,8 +109,11 @@ func respond(request string, client net.Addr) string {
 		}
 	}
 	body := request
-	if request == "GET /source" {
+	switch request {
+	case "GET /source":
 		body, _, _ = net.SplitHostPort(client.String())
+	case "GET /slow":
+		time.Sleep(time.Second)
 	}
 	return fmt.Sprintf("200 OK\nConnection: close\nContent-Length: %d\n\n%s", len(body), body)
 }

@@ -72,7 +72,7 @@ func postgresByAddress(r *run) {
 	r.differs(sharedAddress, "a client that pg_hba.conf lists", r.shOr(unlisted, r.client, query), "1", unlisted)
 
 	if r.proxies {
-		r.WriteAtomically(r, "policies.yaml", `{apiVersion: security.istio.io/v1, kind: AuthorizationPolicy,
+		r.setPolicy(`{apiVersion: security.istio.io/v1, kind: AuthorizationPolicy,
  metadata: {name: database, namespace: shop}, spec: {action: DENY, selector: {matchLabels: {app: server}},
  rules: [{from: [{source: {notPrincipals: [cluster.local/ns/shop/sa/client]}}],
   to: [{operation: {ports: ["5432"]}}]}]}}`)
@@ -83,7 +83,7 @@ func postgresByAddress(r *run) {
 	r.await("another client", r.output(r.c, query), failed)
 	r.expect("the admitted client again", r.sh(r.client, query), "1")
 	if r.proxies {
-		r.WriteAtomically(r, "policies.yaml", "")
+		r.setPolicy("")
 		r.await("another client, without the policy", r.output(r.c, query), "1")
 	}
 }

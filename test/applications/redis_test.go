@@ -6,6 +6,8 @@ import (
 	"github.com/chancery-project/chancery/test/process"
 )
 
+const redisAsTCP = 6380
+
 // redis has a primary in a, a replica in b, and three Sentinels, which replace the primary when it dies.
 func redis(r *run) {
 	const cli = "redis redis-cli -h "
@@ -71,4 +73,16 @@ func redisCluster(r *run) {
 	r.must(r.client, cli+"--cluster-yes --cluster create"+addresses)
 	r.await("writes with cluster-announce-ip",
 		r.output(r.client, "for key in a b c; do "+cli+"-c -h a set $key 1; done | xargs"), "OK OK OK")
+}
+
+// redisInline sends commands as lines of text, as scripts do. Redis' own clients use another encoding.
+func redisInline(r *run) {
+	get := func(port int) string {
+		r.serve(r.a, "redis", fmt.Sprint("redis redis-server --save '' --protected-mode no --port ", port), port)
+		send := fmt.Sprint(" | nc.openbsd -N server ", port)
+		r.expect("SET", r.sh(r.client, "echo SET order 42"+send), "+OK")
+		return r.sh(r.client, "echo GET order"+send)
+	}
+	r.differs(resemblesHTTP, "GET", get(6379), "$2\n42", "")
+	r.expect("GET, declared as TCP", get(redisAsTCP), "$2\n42")
 }

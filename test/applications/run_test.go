@@ -38,6 +38,9 @@ func (r *run) file(name, text string) {
 	check(r, os.WriteFile(filepath.Join(r.dir, name), []byte(strings.ReplaceAll(text, "$DIR", r.dir)), 0o644))
 }
 
+// setPolicy replaces the mesh's policies. They apply a moment later, and only with proxies.
+func (r *run) setPolicy(objects string) { r.WriteAtomically(r, "policies.yaml", objects) }
+
 // command returns a shell script as a container would run it: in the pod's network, with the cluster's resolver, and in
 // a PID namespace that ends with it. The tools are on its PATH.
 func (r *run) command(p *pod, script string) process.Command {

@@ -15,7 +15,10 @@
 //
 // Envoy avoids dead endpoints by itself, with retries and outlier detection (failover.go). The endpoints that affinity
 // or topology hints exclude are therefore lower priorities, not absent. Keepalive and a limit on retransmissions find
-// dead peers (keepalive_linux.go).
+// dead peers (sockets_linux.go).
+//
+// The proxy reads no more of a connection than it must. A client's proxy detects protocols in a network filter, which
+// loses no bytes (detect.go), and passes HTTP/2 to a pod's own address on as TCP (direct.go).
 //
 // Envoy selects a filter chain before it can see late or encrypted bytes. So the TCP chains of ports with protocol
 // detection check the client's first line again, and close HTTP (policy/wasm/httpguard).
@@ -94,13 +97,14 @@
 //   - The client sends nothing for 1 s, and the application has not answered HTTP alone on that port (late.go). The
 //     status 400 does not count as HTTP. An answer on a TCP connection that stays open for 10 s counts as another
 //     protocol. The proxy remembers up to 100 ports of each kind until it exits.
-//   - Envoy does not recognize the first bytes as HTTP.
+//   - The first bytes are no request line.
 //   - The client's ALPN announces no HTTP.
 //
 // An HTTP request on such a connection would escape the policies' HTTP rules. So the server's proxy checks the client's
 // first line, whenever it arrives. If the line looks like an HTTP request or a header of the PROXY protocol, the proxy
-// closes the connection and logs a warning. The line counts as a request if it starts with a usual method, or with a
-// word in upper case and a path, or if it has an HTTP version.
+// closes the connection and logs a warning. The line counts as a request if it has an HTTP version, if it starts
+// with a word in upper case and a path, or if a second word follows a usual method. Common HTTP servers accept each of
+// those. None accepts the "CONNECT {" of NATS, so that passes.
 //
 // These cases need the port's protocol to be declared:
 //
@@ -111,9 +115,8 @@
 //   - The server speaks first on one of those ports. Clients with a proxy hang. Declare the port as TCP.
 //   - A port has answered HTTP, and the first client of another protocol is silent for 1 s. That client fails. Declare
 //     the port as TCP.
-//   - A client closes its sending side with its first bytes, as `echo | nc` does. Envoy before 1.41 drops a connection
-//     whose end arrives while a listener inspects it. Declare the port as TCP, so that the client's proxy does not
-//     inspect it. The server's proxy inspects all plaintext.
+//   - A client sends plaintext, and closes with its first bytes. The server's proxy may drop them (inspection.go).
+//     Declaring the port as TCP helps only if its mode is DISABLE. A waypoint may drop them on any port.
 //   - Another protocol starts with a line that counts as a request, such as RTSP, the PROXY protocol or Redis' inline
 //     `GET`. The proxy closes the connection. Declare the port as TCP.
 //   - The application serves HTTP after a first line that matches none of these rules, or accepts control characters
@@ -153,7 +156,7 @@
 // and terminating endpoints, dual stack, `internalTrafficPolicy`, `sessionAffinity` and topology hints, with these
 // differences:
 //
-//   - The proxy balances HTTP by request instead of by connection.
+//   - The proxy balances HTTP by request instead of by connection. For a pod's own address, see direct.go.
 //   - A client whose node is unknown, such as a VM, uses all endpoints of a Service with `internalTrafficPolicy:
 //     Local`.
 //   - If a Service has no endpoint, the proxy accepts the connection, and then closes it or answers with 503.
@@ -178,7 +181,8 @@
 // The client sees these failures:
 //
 //   - The application does not listen, or closes the connection without a response: the client gets a closed
-//     connection, or a reset HTTP/2 stream. The access log has status 503 with the flag `UF` or `UC`.
+//     connection, or a reset HTTP/2 stream. The access log has status 503 with the flag `UF` or `UC`. An HTTP/2 client
+//     that has dialed the pod's own address gets that 503, which is UNAVAILABLE in gRPC.
 //   - No endpoint, a failed TLS handshake, or a lost connection between two proxies: the client gets 503.
 //
 // A server can close an idle connection just as a proxy reuses it. To hide that, the proxy closes a connection to its
@@ -233,7 +237,6 @@
 //
 // These defaults stay, because no correct call notices them:
 //
-//   - A connection's buffers hold 1 MiB. When they are full, the proxy stops reading.
 //   - A pooled connection to another pod closes after 1 hour without a request.
 //   - A draining HTTP/2 connection accepts new streams for 5 s after the proxy has announced its end.
 //   - Envoy limits neither the requests and accepted connections of one event, nor the duration of a request or
@@ -243,10 +246,11 @@
 //
 // An application's TCP keepalive probes reach only its own proxy, so they cannot detect a dead peer. The proxy
 // therefore sends its own probes on every connection that leaves or enters the pod, including connections to addresses
-// outside the mesh. When a peer is dead, the proxy closes the connection to the application. That takes at most 60 s.
+// outside the mesh. When a peer is dead, the proxy closes the connection to the application. That takes at most 60 s
+// after data that the peer does not acknowledge, and otherwise 165 s.
 //
-//   - A network outage can close a connection if it lasts more than 18 s. Before Linux 6.15, 12 s can be enough.
-//   - Before Linux 6.15, this limit needs `net.ipv4.tcp_retries2=6`. The node agent sets it in each injected pod that
+//   - An idle connection survives a network outage of 140 s. One with unacknowledged data survives about 25 s.
+//   - Before Linux 6.15, the limit of 60 s needs `net.ipv4.tcp_retries2=6`. The node agent sets it in each injected pod that
 //     has the kernel's default. On a machine, and in a pod whose own init container installs the capture rules, set it
 //     yourself. Otherwise a connection with unacknowledged data stays open for 15 minutes, as it would without a proxy.
 //   - On those kernels, a slow network delays the close of a connection with unacknowledged data. It takes about 40 s
@@ -289,8 +293,8 @@
 // bootstrap --access-log exceptions`. Metrics and the closing of connections do not depend on this setting.
 //
 // An outbound line has the field `host` if the client called an outside host by name, or sent another `Host` to the
-// port of one. A line with the event `refused` has `client`, `server` and `reason`, and one with `handshake_failed` has
-// `client`, `server` and `failure`. `dry_run_allow_result` is `denied` if no ALLOW rule of a dry run matched.
+// port of one. A line with the event `refused` or `dropped` has `client`, `server` and `reason`, and one with
+// `handshake_failed` has `client`, `server` and `failure`. `dry_run_allow_result` is `denied` if no ALLOW rule of a dry run matched.
 //
 // `policy simulate` can replay the inbound lines, so it needs the full log. The lines omit queries, headers and tokens,
 // because those can hold secrets. If a request has a verified JWT, the field `request_principal` is `ISSUER/SUBJECT`.
@@ -310,8 +314,10 @@
 //   - `inbound_open_seconds_total` counts the seconds that TCP connections and HTTP requests stay open, added in steps
 //     of 10 s. Its rate is the number of long-lived connections and requests.
 //   - `inbound_denials_total` counts requests and connections that the proxy refused or closed.
+//   - `inbound_dropped_total` counts connections that ended while the proxy inspected them. It has no labels.
 //   - `outbound_requests_total` counts HTTP requests, when they end.
-//   - `outbound_connections_total` counts connections that are proxied as TCP, when they end.
+//   - `outbound_connections_total` counts connections that are proxied as TCP, when they end. That includes HTTP/2 to a
+//     pod's own address.
 //
 // A denial has one of these reasons:
 //
@@ -334,7 +340,8 @@
 // hardened. A peer that can connect to a proxy reaches most of them before any policy can deny it.
 //
 //   - filters.network.wasm, filters.http.wasm, wasm.runtime.v8 (alpha; security posture: unknown): closing connections
-//     that a policy now denies, and checking first lines and upgrades. The modules are Chancery's own.
+//     that a policy now denies, detecting protocols, and checking first lines and upgrades. The modules are Chancery's
+//     own.
 //   - filters.network.set_filter_state, filters.http.set_filter_state (alpha; security posture: unknown): passing
 //     values between filters.
 //   - filters.http.header_mutation (alpha; security posture: unknown): setting and removing headers.

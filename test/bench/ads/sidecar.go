@@ -145,7 +145,7 @@ func serveApplication(started string) {
 	server := &http.Server{Protocols: new(http.Protocols), Handler: http.HandlerFunc(answer)}
 	server.Protocols.SetHTTP1(true)
 	server.Protocols.SetUnencryptedHTTP2(true)
-	for _, port := range []int{servicePort, directPort} {
+	for _, port := range []int{servicePort, servicePort + 1, servicePort + 2, directPort} {
 		go server.Serve(parts.Must(net.Listen("tcp", fmt.Sprint(":", port))))
 	}
 	parts.Check(os.WriteFile(started, nil, 0o600))

@@ -25,7 +25,7 @@ const (
 	transferBytes = 64 << 20
 )
 
-// portNames are those of the Services, which all lead to the same application.
+// portNames are those of the Services, which lead to servicePort and the ports after it.
 var portNames = []string{"http", "tcp", "undeclared"}
 
 // build is a binary of Chancery with a running server and agent.
@@ -48,7 +48,8 @@ func measureStreams(ctx context.Context, dir string) {
 		services := ""
 		for n, port := range portNames {
 			service := fmt.Sprintf(serviceYAML, namespace, "to-"+port, ip(240, n+1), serverIP, account)
-			services += strings.ReplaceAll(service, "name: http", "name: "+port)
+			services += strings.NewReplacer("name: http", "name: "+port,
+				fmt.Sprint(servicePort), fmt.Sprint(servicePort+n)).Replace(service)
 		}
 		_, socket, stop := startMeshOf(ctx, b.binary, dir, services)
 		defer stop()

@@ -111,7 +111,7 @@ func TestAnAbandonedConnectionFreesBothProxiesAndItsPeer(t *testing.T) {
 func TestASlowReaderGetsAllAfterItsPeerHasClosed(t *testing.T) {
 	withPodPair(t, func(t *testing.T, w *podPair) {
 		open := w.openLinks(t)
-		const size = 300 << 10 // it fits into the sockets' buffers, but not into the proxies'
+		const size = 2 << 20 // more than the reader's socket takes, so that the proxies hold the rest
 		var readers []link
 		for _, l := range open() {
 			readers = append(readers, link{l.name + ", download", l.client, l.server})

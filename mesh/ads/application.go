@@ -27,7 +27,7 @@ func applicationCluster(proxy *Proxy, edge gateway.Edge) *clusterv3.Cluster {
 		bind.ExtraSourceAddresses = []*corev3.ExtraSourceAddress{{Address: source(netip.IPv6Unspecified())}}
 	}
 	if !edge.Gateway {
-		// The translation lasts only while the kernel tracks the connection, which the keepalive of localOptions ensures.
+		// The translation lasts only while the kernel tracks the connection, which its keepalive ensures.
 		bind.SocketOptions = append(bind.SocketOptions, &corev3.SocketOption{
 			Level: solSocket, Name: soPriority, Value: &corev3.SocketOption_IntValue{IntValue: capture.RemotePriority},
 		})

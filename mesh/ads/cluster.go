@@ -74,8 +74,7 @@ func setClusterType(c *clusterv3.Cluster, name string, config proto.Message) {
 func newCluster(name string, kind clusterv3.Cluster_DiscoveryType) *clusterv3.Cluster {
 	c := &clusterv3.Cluster{
 		Name: name, ClusterDiscoveryType: &clusterv3.Cluster_Type{Type: kind}, CircuitBreakers: noLimits,
-		TypedExtensionProtocolOptions: sameHTTPVersion(),
-		PerConnectionBufferLimitBytes: wrapperspb.UInt32(dialedKiB << 10),
+		TypedExtensionProtocolOptions: sameHTTPVersion(), PerConnectionBufferLimitBytes: bufferLimit,
 	}
 	if kind == clusterv3.Cluster_ORIGINAL_DST {
 		c.LbPolicy = clusterv3.Cluster_CLUSTER_PROVIDED

@@ -136,7 +136,7 @@ func (r *resources) addClusters(all ...*clusterv3.Cluster) {
 
 // addReachable adds a listener whose clients may be outside the pod.
 func (r *resources) addReachable(l *listenerv3.Listener) {
-	l.SocketOptions = peerOptions()
+	l.SocketOptions = listenOptions()
 	r.addListener(l)
 }
 

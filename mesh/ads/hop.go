@@ -77,7 +77,6 @@ func hopCluster(name, listener string) *clusterv3.Cluster {
 		}},
 	})
 	c.AltStatName = "internal"
-	c.PerConnectionBufferLimitBytes = bufferLimit
 	c.TransportSocket = hopSocket()
 	c.TypedExtensionProtocolOptions = nil
 	return c

@@ -133,7 +133,7 @@ func toApplication(c *clusterv3.Cluster) *clusterv3.Cluster {
 	c.TypedExtensionProtocolOptions = upstreamHTTP(
 		pooledHTTP2(localWindow, pooledStreams), durationpb.New(applicationIdle))
 	c.ConnectTimeout = durationpb.New(applicationConnect)
-	c.UpstreamBindConfig = &corev3.BindConfig{SocketOptions: slices.Clip(localOptions())}
+	c.UpstreamBindConfig = &corev3.BindConfig{SocketOptions: slices.Clip(applicationOptions())}
 	return c
 }
 

@@ -25,12 +25,11 @@ const (
 	// or an egress gives its clients the smaller one. Smaller windows cost CPU time; test/bench/ads measures both.
 	localWindow, remoteWindow = 1 << 20, 3 << 20
 
-	// A slow client fills every buffer on its way, so these decide how many such clients a proxy survives. bufferKiB is
-	// for accepted connections and hops. dialedKiB is for the connections that the proxy opens; Envoy reads that much from
-	// a socket at once, whatever the limit. test/bench/ads measures memory and speed.
-	bufferKiB, dialedKiB = 32, 128
-	// The kernel charges its sockets' buffers to the proxy's container too. unsentBytes limits what one has yet to send,
-	// but not the data in flight. receiveBytes is half the receive buffer of a socket towards the application.
+	// A slow client fills every buffer on its way, so these decide how many such clients a proxy survives. Smaller ones
+	// cost CPU time; test/bench/ads measures both. bufferKiB is for each buffer of a connection or a hop.
+	bufferKiB = 128
+	// The kernel charges its sockets' buffers to the proxy's container too. unsentBytes limits what waits for a client,
+	// but not the data in flight. receiveBytes is half of what waits on the connection from the application.
 	unsentBytes, receiveBytes = 64 << 10, 96 << 10
 	// retryBytes is how much of a request's body the proxy keeps in order to repeat it.
 	retryBytes = 1 << 20

@@ -10,15 +10,12 @@ import (
 	"github.com/chancery-project/chancery/mesh/capture"
 )
 
-// peerOptions limit what a socket holds for a slow peer, and make it fail once its peer is dead. The application's own
-// keepalive probes end at its proxy.
+// peerOptions make a socket fail once its peer is dead. The application's own keepalive probes end at its proxy.
 //
 // An idle connection survives an outage of 140 s, and fails after 165 s at most. One with unacknowledged data is not
 // probed, and fails after the kernel's 15 retransmissions, which take 28 s with this limit on their interval.
 // TCP_USER_TIMEOUT would also close the connection to a live peer that has stopped reading.
-var peerOptions = sync.OnceValue(func() []*corev3.SocketOption {
-	return append(keepalive(15, 10, 15), socketOption(unix.IPPROTO_TCP, unix.TCP_NOTSENT_LOWAT, unsentBytes))
-})
+var peerOptions = sync.OnceValue(func() []*corev3.SocketOption { return keepalive(15, 10, 15) })
 
 // keepalive returns the options for some probes, given their delay and their interval in seconds. The proxy reaches its
 // agent over a Unix socket, so both have the same kernel.
@@ -35,9 +32,13 @@ func keepalive(delay, interval, probes int64) []*corev3.SocketOption {
 	return all
 }
 
-// localOptions are for the connections between the proxy and its application. Their round trip is too short to need
-// the receive buffer to grow.
-var localOptions = sync.OnceValue(func() []*corev3.SocketOption {
+// listenOptions also limit what the kernel holds for a slow client.
+var listenOptions = sync.OnceValue(func() []*corev3.SocketOption {
+	return append(slices.Clip(peerOptions()), socketOption(unix.IPPROTO_TCP, unix.TCP_NOTSENT_LOWAT, unsentBytes))
+})
+
+// applicationOptions do that for the connection to the application, whose round trip needs no large buffer.
+var applicationOptions = sync.OnceValue(func() []*corev3.SocketOption {
 	return append(slices.Clip(peerOptions()), socketOption(unix.SOL_SOCKET, unix.SO_RCVBUF, receiveBytes))
 })
 

@@ -8,7 +8,9 @@ import corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 
 func peerOptions() []*corev3.SocketOption { return nil }
 
-func localOptions() []*corev3.SocketOption { return nil }
+func listenOptions() []*corev3.SocketOption { return nil }
+
+func applicationOptions() []*corev3.SocketOption { return nil }
 
 func keepalive(_, _, _ int64) []*corev3.SocketOption { return nil }
 

@@ -69,16 +69,16 @@ func TestResources(t *testing.T) {
 	in := must(New(Config{Image: "chancery:1",
 		Requests: map[string]string{"cpu": "50m", "memory": "64Mi"}, Limits: map[string]string{"memory": "512Mi"}}))
 	for _, c := range []struct{ annotations, limits, quota, proxy, helper string }{
-		{"", "", "", "50m/0 64Mi/512Mi", "5m/0 16Mi/64Mi"},
-		{"", "", "limits.cpu: 4", "50m/500m 64Mi/512Mi", "5m/100m 16Mi/64Mi"},
-		{"", "default: {cpu: 200m, memory: 128Mi}", "limits.cpu: 4", "50m/200m 64Mi/512Mi", "5m/100m 16Mi/64Mi"},
+		{"", "", "", "50m/0 64Mi/512Mi", "5m/0 16Mi/128Mi"},
+		{"", "", "limits.cpu: 4", "50m/500m 64Mi/512Mi", "5m/100m 16Mi/128Mi"},
+		{"", "default: {cpu: 200m, memory: 128Mi}", "limits.cpu: 4", "50m/200m 64Mi/512Mi", "5m/100m 16Mi/128Mi"},
 		{"", "default: {cpu: 20m}, max: {memory: 48Mi}", "", "20m/20m 48Mi/48Mi", "5m/20m 16Mi/48Mi"},
 		{"", "min: {cpu: 100m, memory: 1Gi}", "", "100m/0 1Gi/1Gi", "100m/0 1Gi/1Gi"},
-		{"", "default: {cpu: 1}, maxLimitRequestRatio: {cpu: 3, memory: 4}", "", "334m/1 128Mi/512Mi", "34m/100m 16Mi/64Mi"},
-		{"", "type: Pod, max: {memory: 48Mi}", "", "50m/0 64Mi/512Mi", "5m/0 16Mi/64Mi"},
-		{"proxy-cpu-limit: 20m, proxy-memory-limit: 32Mi", "", "", "20m/20m 32Mi/32Mi", "5m/0 16Mi/64Mi"},
-		{"proxy-cpu-request: '.5', proxy-memory-request: 1Gi", "", "", "500m/0 1Gi/1Gi", "5m/0 16Mi/64Mi"},
-		{"proxy-cpu-limit: '2', proxy-memory-limit: 2Gi", "", "limits.cpu: 4", "50m/2 64Mi/2Gi", "5m/100m 16Mi/64Mi"},
+		{"", "default: {cpu: 1}, maxLimitRequestRatio: {cpu: 3, memory: 4}", "", "334m/1 128Mi/512Mi", "34m/100m 32Mi/128Mi"},
+		{"", "type: Pod, max: {memory: 48Mi}", "", "50m/0 64Mi/512Mi", "5m/0 16Mi/128Mi"},
+		{"proxy-cpu-limit: 20m, proxy-memory-limit: 32Mi", "", "", "20m/20m 32Mi/32Mi", "5m/0 16Mi/128Mi"},
+		{"proxy-cpu-request: '.5', proxy-memory-request: 1Gi", "", "", "500m/0 1Gi/1Gi", "5m/0 16Mi/128Mi"},
+		{"proxy-cpu-limit: '2', proxy-memory-limit: 2Gi", "", "limits.cpu: 4", "50m/2 64Mi/2Gi", "5m/100m 16Mi/128Mi"},
 	} {
 		pod, _ := decode(string(must(yaml.YAMLToJSON([]byte(probedPod)))))
 		must(0, yaml.Unmarshal([]byte("{"+strings.ReplaceAll(c.annotations, "proxy-", "chancery.dev/proxy-")+"}"),

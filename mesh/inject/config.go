@@ -33,7 +33,7 @@ type Config struct {
 	Capture string `json:"capture,omitempty"`
 	// Requests are the proxy's resource requests, such as cpu: 50m.
 	Requests map[string]string `json:"requests,omitempty"`
-	// Limits are the resource limits of each injected container. chancery-drain gets at most 100m and 64Mi.
+	// Limits are the resource limits of each injected container. chancery-drain gets at most 100m and 128Mi.
 	Limits map[string]string `json:"limits,omitempty"`
 	// Metrics makes each proxy serve counters by peer identity, unless its pod opts out
 	// (docs/traffic/injection.md#proxy-metrics).

@@ -46,11 +46,11 @@
 //
 // The value `mesh.injection.resources` sets the proxy's default requests and limits. The webhook adjusts them to fit the
 // namespace's LimitRanges for containers. If a ResourceQuota requires a CPU limit and nothing else sets one, the proxy
-// gets 500m, and chancery-drain 100m. That sidecar ignores the annotations, and exceeds 100m and 64Mi only for a
+// gets 500m, and chancery-drain 100m. That sidecar ignores the annotations, and exceeds 100m and 128Mi only for a
 // LimitRange's minimum.
 //
 // If a pod has the QoS class Guaranteed, the webhook keeps that class by setting the proxy's requests to its limits. By
-// default, that reserves 600m and 576Mi. To change the proxy's part, set the `-limit` annotations. A `-request`
+// default, that reserves 600m and 640Mi. To change the proxy's part, set the `-limit` annotations. A `-request`
 // annotation below its `-limit` annotation makes the pod Burstable.
 //
 // # Probes

@@ -88,7 +88,7 @@ func burstable(annotated corev1.ResourceRequirements, name corev1.ResourceName) 
 func requiredLimits(c *corev1.Container) corev1.ResourceList {
 	cpu, memory := "500m", "512Mi"
 	if c.Name == drainContainer {
-		cpu, memory = "100m", "64Mi"
+		cpu, memory = "100m", "128Mi"
 	}
 	return corev1.ResourceList{corev1.ResourceCPU: resource.MustParse(cpu), corev1.ResourceMemory: resource.MustParse(memory)}
 }

@@ -34,11 +34,11 @@ func TestGuaranteedPodsStayGuaranteed(t *testing.T) {
 		warns                                     bool
 	}{
 		{proxy: "500m/500m 512Mi/512Mi"},
-		{other: "{name: setup}", proxy: "50m/0 64Mi/512Mi", helper: "5m/0 16Mi/64Mi"},
+		{other: "{name: setup}", proxy: "50m/0 64Mi/512Mi", helper: "5m/0 16Mi/128Mi"},
 		{limits: "default: {cpu: 2}", proxy: "500m/500m 512Mi/512Mi"},
 		{limits: "default: {cpu: 200m}", proxy: "200m/200m 512Mi/512Mi"},
 		{limits: "min: {cpu: 200m}, max: {memory: 256Mi}",
-			proxy: "500m/500m 256Mi/256Mi", helper: "200m/200m 64Mi/64Mi"},
+			proxy: "500m/500m 256Mi/256Mi", helper: "200m/200m 128Mi/128Mi"},
 		{annotations: "proxy-cpu-limit: '2', proxy-memory-limit: 96Mi",
 			proxy: "2/2 96Mi/96Mi"},
 		{annotations: "proxy-cpu-request: '1', proxy-memory-request: 1Mi",
@@ -60,7 +60,7 @@ func TestGuaranteedPodsStayGuaranteed(t *testing.T) {
 			pod = injectWithDefaults(pod, namespace)
 			all := pod.Spec.InitContainers
 			got := []string{summary(all[0]), summary(all[1]), summary(all[2])}
-			if !slices.Equal(got, []string{c.proxy, c.proxy, cmp.Or(c.helper, "100m/100m 64Mi/64Mi")}) {
+			if !slices.Equal(got, []string{c.proxy, c.proxy, cmp.Or(c.helper, "100m/100m 128Mi/128Mi")}) {
 				t.Errorf("%+v: got %q", c, got)
 			}
 		}
@@ -75,12 +75,12 @@ func TestGuaranteedPodsStayGuaranteed(t *testing.T) {
 
 func TestPodLevelResourcesGrowByTheProxy(t *testing.T) {
 	for _, c := range []struct{ pod, container, want string }{
-		{"requests: {cpu: 20m, memory: 64Mi}, limits: {memory: 256Mi}", "", "75m/0 144Mi/832Mi"},
+		{"requests: {cpu: 20m, memory: 64Mi}, limits: {memory: 256Mi}", "", "75m/0 144Mi/896Mi"},
 		{"requests: {cpu: 1}", "requests: {cpu: 1}", "1055m/0 0/0"},
-		{"requests: {cpu: 2, memory: 2Gi}, limits: {cpu: 2, memory: 2Gi}", "", "2055m/2055m 2624Mi/2624Mi"},
+		{"requests: {cpu: 2, memory: 2Gi}, limits: {cpu: 2, memory: 2Gi}", "", "2055m/2055m 2688Mi/2688Mi"},
 		// Newer API servers default the pod's requests only after admission.
-		{"limits: {cpu: 2, memory: 2Gi}", "", "2055m/2055m 2624Mi/2624Mi"},
-		{"limits: {cpu: 2, memory: 2Gi}", "requests: {cpu: 100m, memory: 128Mi}", "0/2055m 0/2624Mi"},
+		{"limits: {cpu: 2, memory: 2Gi}", "", "2055m/2055m 2688Mi/2688Mi"},
+		{"limits: {cpu: 2, memory: 2Gi}", "requests: {cpu: 100m, memory: 128Mi}", "0/2055m 0/2688Mi"},
 		{"limits: {memory: 1e300}, requests: {memory: 1Gi}", "", "0/0 1104Mi/1e+300"},
 		{"", "", "0/0 0/0"},
 	} {

@@ -90,7 +90,9 @@ func requiredLimits(c *corev1.Container) corev1.ResourceList {
 	if c.Name == drainContainer {
 		cpu, memory = "100m", "128Mi"
 	}
-	return corev1.ResourceList{corev1.ResourceCPU: resource.MustParse(cpu), corev1.ResourceMemory: resource.MustParse(memory)}
+	return corev1.ResourceList{
+		corev1.ResourceCPU: resource.MustParse(cpu), corev1.ResourceMemory: resource.MustParse(memory),
+	}
 }
 
 // modestLimits returns the limits for a container of a Guaranteed pod, which also requests them. A LimitRange's default

@@ -19,7 +19,8 @@ func TestEveryProgramRunsFromAnImage(t *testing.T) {
 	byNode, _ := decode(data)
 	byPod := injectWithDefaults(parsePod(gateway), constraints{})
 	waypoint := injector.WaypointPod("a")
-	all := slices.Concat(byNode.Spec.InitContainers, byPod.Spec.InitContainers, waypoint.InitContainers, waypoint.Containers)
+	all := slices.Concat(byNode.Spec.InitContainers, byPod.Spec.InitContainers,
+		waypoint.InitContainers, waypoint.Containers)
 	if len(all) != 9 {
 		t.Fatalf("got %d containers", len(all))
 	}
@@ -61,7 +62,8 @@ func execsOf(c corev1.Container) (programs []string) {
 // A mount point could not be created in a read-only volume, such as the node's /dev.
 func TestThePodsOwnContainersGetNoMount(t *testing.T) {
 	const text = `metadata: {}
-spec: {initContainers: [{name: setup}], containers: [{name: a, volumeMounts: [{name: dev, mountPath: /dev, readOnly: true}]}]}`
+spec: {initContainers: [{name: setup}],
+  containers: [{name: a, volumeMounts: [{name: dev, mountPath: /dev, readOnly: true}]}]}`
 	data, _ := admit(text)
 	pod, _ := decode(data)
 	if original := parsePod(text); !reflect.DeepEqual(ownContainers(&pod), ownContainers(&original)) {

@@ -131,7 +131,8 @@ func testStoppedHelper(n *node) {
 
 func testNewSandbox(n *node) {
 	const killSandbox = `kill -KILL "$(ctr -n k8s.io tasks ls | grep -Ff <(ctr -n k8s.io containers ls -q \
-		'labels."io.cri-containerd.kind"==sandbox,labels."io.kubernetes.pod.name"==injected') | awk '/RUNNING/ {print $2}')"`
+		'labels."io.cri-containerd.kind"==sandbox,labels."io.kubernetes.pod.name"==injected') |
+		awk '/RUNNING/ {print $2}')"`
 	for _, c := range []struct {
 		name      string
 		interrupt func()
@@ -192,8 +193,9 @@ func restartKubelet(n *node) {
 func awaitKubelet(n *node) {
 	n.Helper()
 	n.sh(`jq -n '{image: "images.test/busybox:1", args: ["-c", ""], resources: {requests: {cpu: "1m"}}} as $c |
-		{apiVersion: "v1", kind: "Pod", metadata: {name: "steps"}, spec: {nodeName: "` + n.name() + `", restartPolicy: "Never",
-		initContainers: [$c + {name: ("a", "b", "c", "d", "e")}], containers: [$c + {name: "last"}]}}' | kubectl create -f -
+		{apiVersion: "v1", kind: "Pod", metadata: {name: "steps"}, spec: {nodeName: "` + n.name() + `",
+		restartPolicy: "Never", initContainers: [$c + {name: ("a", "b", "c", "d", "e")}],
+		containers: [$c + {name: "last"}]}}' | kubectl create -f -
 		kubectl wait pod/steps --for jsonpath={.status.phase}=Succeeded --timeout 3m; kubectl delete pod steps`)
 }
 

@@ -37,7 +37,9 @@ func TestInjectedPodsOutlastAnUpgrade(t *testing.T) {
 	n.step("find the pods of the last release")
 	found := n.sh("RELEASE=$(kubectl -n demo get pod upgraded -o 'jsonpath={.metadata.labels.chancery\\.dev/release}')\n" +
 		n.documented("docs/traffic/injection.md", "Find pods by release"))
-	for pod, old := range map[string]bool{"before": true, "old-server-new-agent": true, "upgraded": false, "old-copy": false} {
+	for pod, old := range map[string]bool{
+		"before": true, "old-server-new-agent": true, "upgraded": false, "old-copy": false,
+	} {
 		if strings.Contains(found, " "+pod+" ") != old {
 			n.Errorf("%s must be listed: %t, got\n%s", pod, old, found)
 		}
@@ -83,5 +85,6 @@ func expectPodsRestart(n *node) {
 		signalContainer(n, pod, "app", "KILL")
 	}
 	n.await(fmt.Sprintf(counts, 0), want)
-	expectOutput(n, `kubectl -n demo get pods -o json | jq '[.items[].status.initContainerStatuses[].restartCount] | add'`, "0")
+	expectOutput(n, `kubectl -n demo get pods -o json |
+		jq '[.items[].status.initContainerStatuses[].restartCount] | add'`, "0")
 }

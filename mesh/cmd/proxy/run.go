@@ -28,7 +28,8 @@ func runCommand(defaultSocket string) *cobra.Command {
 	f := newCaptureFlags(defaultSocket)
 	var logs cli.LogFlags
 	cmd := &cobra.Command{
-		Use: "run -- ENVOY [ARG...]", Short: "Run the proxy of a pod that release 0.9.0 injected", Args: cobra.ArbitraryArgs,
+		Use: "run -- ENVOY [ARG...]", Short: "Run the proxy of a pod that release 0.9.0 injected",
+		Args: cobra.ArbitraryArgs,
 		Long: "Run the proxy of a pod that release 0.9.0 injected. This does the work of `proxy capture`, starts Envoy,\n" +
 			"and lets the pod's own containers start once Envoy is ready. It then does the work of `proxy drain`.",
 		RunE: func(cmd *cobra.Command, envoy []string) error {
@@ -104,10 +105,9 @@ func (s *sidecar) run(ctx context.Context, f *captureFlags, command []string, st
 	return s.drain(serving, running)
 }
 
-// awaitBarrier is the postStart hook. It waits until the barrier opens, which holds the pod's own containers back until the
-// proxy is ready. That spares the kubelet a failed attempt to start them, which it would repeat only after about 12
-// seconds. awaitBarrier succeeds after hookTimeout too, because a failed hook would restart the proxy with a growing
-// backoff.
+// awaitBarrier is the postStart hook. It waits until the barrier opens, which spares the kubelet a failed attempt to
+// start the pod's own containers. It succeeds after hookTimeout too, because a failed hook would restart the proxy with
+// a growing backoff.
 func awaitBarrier(ctx context.Context, dir string) error {
 	if err := barrier.CloseAbandoned(dir); err != nil {
 		return err

@@ -79,7 +79,8 @@ func (p *Proxy) Reset() error { return p.setPressure("0") }
 // Revive makes Envoy exit if an earlier sidecar has closed its listeners, so that the kubelet restarts it. That happens
 // if only the sidecar is stopped, as for a change of its image. Envoy cannot open them again.
 func (p *Proxy) Revive(ctx context.Context) {
-	if stopped, _ := p.admin(ctx, http.MethodGet, "/stats?usedonly&filter=^listener_manager.listener_stopped$"); stopped != "" {
+	stopped, _ := p.admin(ctx, http.MethodGet, "/stats?usedonly&filter=^listener_manager.listener_stopped$")
+	if stopped != "" {
 		_, err := p.admin(ctx, http.MethodPost, "/quitquitquit")
 		p.Logger.Warn("restarting the proxy, which was drained although the pod keeps running", "error", err)
 	}

@@ -86,9 +86,11 @@ func burstable(annotated corev1.ResourceRequirements, name corev1.ResourceName) 
 
 // requiredLimits returns the limits of a container that must have some.
 func requiredLimits(c *corev1.Container) corev1.ResourceList {
-	cpu, memory := "500m", "512Mi"
+	cpu := "500m"
+	memory := "512Mi"
 	if c.Name == drainContainer {
-		cpu, memory = "100m", "128Mi"
+		cpu = "100m"
+		memory = "128Mi"
 	}
 	return corev1.ResourceList{
 		corev1.ResourceCPU: resource.MustParse(cpu), corev1.ResourceMemory: resource.MustParse(memory),

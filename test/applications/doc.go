@@ -6,6 +6,8 @@
 //
 // A program's scenario states the result of each step, which both runs must give. A result may differ only if "What
 // changes for applications" in docs/traffic/injection.md has a row for it. The scenario then runs that row's remedy.
+// Where a race decides whether the result differs, the scenario only logs it.
+//
 // After each scenario, the test compares the programs' open sockets and memory, and checks that the proxies have
 // released their connections.
 //

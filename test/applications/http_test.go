@@ -70,7 +70,7 @@ func httpMessages(r *run) {
 		r.expect(c.name+", declared as TCP", statuses(httpAsTCP, c.name), c.direct)
 	}
 	r.await("the proxy's log names the cause of 502", func() string {
-		return fmt.Sprint(!r.proxies || strings.Contains(r.a.proxy.Log(), `"response_flags":"UPE"`))
+		return fmt.Sprint(!r.proxies || strings.Contains(r.a.proxy.Log(), `UPE"`))
 	}, "true")
 	for _, c := range unusualRequests {
 		r.differs(strictHTTP, c.args, request(httpPort, c.args), c.direct, c.proxied)

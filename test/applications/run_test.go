@@ -92,8 +92,9 @@ func (r *run) must(p *pod, script string) {
 
 // sh returns the output of a script, or failed.
 func (r *run) sh(p *pod, script string) string {
-	var out string
-	if out, r.lastErr = r.command(p, script).Output(); r.lastErr != nil {
+	out, err := r.command(p, script).Output()
+	r.lastErr = err
+	if err != nil {
 		return failed
 	}
 	return strings.TrimSpace(strings.ReplaceAll(out, "\r", ""))

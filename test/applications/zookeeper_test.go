@@ -29,7 +29,7 @@ func zookeeper(r *run) {
 		// initLimit. That is a race, which can repeat any number of times.
 		servers.killLeader(r)
 		err := process.Poll(failover, func() (bool, error) { return false, servers.recovered(r) })
-		r.Logf("the failover within %v [%s]: error %v", failover, noFallback, err)
+		r.Logf("a failover within %v [%s]: %t", failover, noFallback, err == nil)
 	} else {
 		servers.failOver(r)
 	}

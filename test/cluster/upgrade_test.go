@@ -29,7 +29,7 @@ const (
 			nsenter -n -t "$pid" busybox wget -qO- "http://127.0.0.1:15000/stats?filter=$1" 2>/dev/null || true
 		done; }
 		`
-	showConnected = proxyStats + `stats 'connected_state|listeners_warming' | grep -E 'state: 0|warming: [1-9]' ||
+	showConnected = proxyStats + `stats '^control_plane.connected_state|listeners_warming' | grep -E 'state: 0|warming: [1-9]' ||
 		echo 'all connected'`
 )
 

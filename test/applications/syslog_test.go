@@ -14,7 +14,8 @@ input(type="imtcp" port="514")
 input(type="imtcp" port="%d")
 *.* $DIR/messages
 `, syslogAsTCP))
-	r.serve(r.a, "rsyslog", `rsyslogd -n -f $PWD/rsyslog.conf -i $PWD/pid -M $LD_LIBRARY_PATH/rsyslog`, 514, syslogAsTCP)
+	r.serve(r.a, "rsyslog", `rsyslogd -n -f $PWD/rsyslog.conf -i $PWD/pid -M $LD_LIBRARY_PATH/rsyslog`,
+		514, syslogAsTCP)
 	// send returns a function that counts the lines that have arrived.
 	sent := 0
 	send := func(from *pod, command string) func() string {

@@ -123,18 +123,31 @@ func TestASlowReaderGetsAllAfterItsPeerHasClosed(t *testing.T) {
 			}
 			readers = append(readers, link{l.name + ", upload", l.server, l.client})
 		}
+		// If both sides have closed, the proxies close their sockets too, and leave the rest to the kernel.
+		for _, l := range open() {
+			if l.name != "upgrade" {
+				halfClose(t, l.client, l.server)
+			}
+			readers = append(readers, link{l.name + ", download after a half-close", l.client, l.server})
+		}
+		sizeOf := func(l link) int64 {
+			if strings.HasSuffix(l.name, "half-close") {
+				return size / 12
+			}
+			return size
+		}
 		for _, l := range readers {
 			go func() {
 				defer l.server.Close()
 				l.server.SetDeadline(time.Time{})
-				l.server.Write(make([]byte, size))
+				l.server.Write(make([]byte, sizeOf(l)))
 			}()
 		}
-		time.Sleep(pastDetection) // longer than the ends of two hops wait for each other
+		time.Sleep(6 * time.Second) // longer than two hops wait, and than the kernel by default keeps such a closed socket
 		for _, l := range readers {
 			l.client.SetDeadline(time.Now().Add(process.Timeout))
-			if n, err := io.Copy(io.Discard, l.client); n != size || err != nil {
-				t.Errorf("%s: %d of %d bytes: %v", l.name, n, size, err)
+			if n, err := io.Copy(io.Discard, l.client); n != sizeOf(l) || err != nil {
+				t.Errorf("%s: %d of %d bytes: %v", l.name, n, sizeOf(l), err)
 			}
 			l.client.Close()
 		}

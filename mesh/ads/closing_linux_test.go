@@ -270,7 +270,7 @@ func TestASlowReaderLosesItsDownload(t *testing.T) {
 			}))
 		}
 		// The lead is more than the kernel buffers, and less than the amount at which Envoy stops reading.
-		const lead, piece = 600 << 10, 16 << 10
+		const lead, piece = 176 << 10, 16 << 10
 		l := w.web.listen(downloadPort)
 		conn := w.connect(issue(w.ca, "alice"), proxiedDownload)
 		fmt.Fprintln(conn, "start")

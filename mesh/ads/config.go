@@ -58,7 +58,7 @@ func (c *proxyConfig) build(in *proxyInputs) *resources {
 		r.addClusters(withTwin(proxy, c.answered.listIn(applicationCluster(proxy, set.Workload.Edge())))...)
 		r.addClusters(remoteCluster(passthroughCluster, clusterv3.Cluster_ORIGINAL_DST))
 		r.addClusters(newCluster(blockedCluster, clusterv3.Cluster_STATIC))
-		r.addReachable(inbound.captured())
+		r.addReachable(proxy, inbound.captured())
 		dispatch := dispatchBuilder{
 			proxy: proxy, egress: in.settings.Egress, outside: &c.outside, hosts: hosts,
 			publicRanges: c.publicRanges, usageInterval: c.usageInterval,
@@ -69,7 +69,7 @@ func (c *proxyConfig) build(in *proxyInputs) *resources {
 		name := fmt.Sprintf("inbound|%d||", port.Port)
 		cluster := toApplication(staticCluster(name, hostPort(loopback.String(), port.Port)))
 		r.addClusters(withTwin(proxy, c.answered.listIn(cluster))...)
-		r.addReachable(inbound.explicit(port, name))
+		r.addReachable(proxy, inbound.explicit(port, name))
 	}
 	for _, out := range proxy.Outbound {
 		p := &mesh.Port{Protocol: mesh.TCP} // without a cluster, connections are closed
@@ -88,7 +88,7 @@ func (c *proxyConfig) build(in *proxyInputs) *resources {
 		waypoint := waypointBuilder{inputs: in, filters: inbound.filters, precheck: inbound.precheck}
 		l, unsupported := waypoint.listener()
 		c.unsupported = unsupported
-		r.addReachable(l)
+		r.addReachable(proxy, l)
 	}
 	for _, a := range set.Authorizations {
 		if p, known := set.Mesh.Providers[a.Provider]; known && a.Action == policy.Custom {
@@ -98,7 +98,7 @@ func (c *proxyConfig) build(in *proxyInputs) *resources {
 		}
 	}
 	if c.accepted && proxy.Ready.IsValid() {
-		r.addReachable(readiness(proxy))
+		r.addReachable(proxy, readiness(proxy))
 	}
 	// These calls edit the listeners above. The marks come last, because an edit gives a listener a new version.
 	r.addHandshakeLogs()
@@ -135,8 +135,8 @@ func (r *resources) addClusters(all ...*clusterv3.Cluster) {
 }
 
 // addReachable adds a listener whose clients may be outside the pod.
-func (r *resources) addReachable(l *listenerv3.Listener) {
-	l.SocketOptions = listenOptions()
+func (r *resources) addReachable(proxy *Proxy, l *listenerv3.Listener) {
+	l.SocketOptions = listenOptions(proxy.captured())
 	r.addListener(l)
 }
 

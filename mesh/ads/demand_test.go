@@ -61,7 +61,7 @@ func TestLoadsAreBounded(t *testing.T) {
 			t.Fatal(err)
 		}
 		update(true)
-		ownClusters := 3 + len(explainedPorts)
+		ownClusters := 3 + 2*len(explainedPorts)
 		if s.demand.bytes > minTargetBytes+4<<10 || len(s.clusters.held) > 2*len(s.demand.targets)+ownClusters {
 			t.Fatalf("%d bytes in %d targets, and %d clusters",
 				s.demand.bytes, len(s.demand.targets), len(s.clusters.held))

@@ -63,9 +63,11 @@ const detectedKey = "chancery.detected"
 
 // detectingChain returns the chain for a port in the mesh. It tells the server's proxy the result by ALPN.
 func detectingChain(to upstream, port uint16, logs []*accesslogv3.AccessLog) *listenerv3.FilterChain {
-	alpn := either(protocolIs(hop.HTTP1, hop.HTTP2), alpnHTTP+",", "") + either(protocolIs(hop.Late), alpnLate+",", "")
-	state := shared(filterState("envoy.network.application_protocols", alpn+alpnTCP), textState(detectedKey, "1"),
-		textState(dialedAtKey, dialedAt))
+	alpn := filterState("envoy.network.application_protocols", fmt.Sprintf(`%%CEL(%s ? "" : %s ? %q : %s ? %q : %q)%%`,
+		lacksMeshTLS, protocolIs(hop.HTTP1, hop.HTTP2), alpnHTTP+","+alpnTCP, protocolIs(hop.Late), alpnLate+","+alpnTCP,
+		alpnTCP))
+	alpn.SkipIfEmpty = true
+	state := shared(alpn, textState(detectedKey, "1"), textState(dialedAtKey, dialedAt))
 	cluster, p := to.afterDetection(logs)
 	return &listenerv3.FilterChain{
 		Name: "detect", Filters: detecting(slices.Contains(webPorts, port), cluster, p, state...),

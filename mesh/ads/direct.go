@@ -30,18 +30,20 @@ const (
 	vacatedKey = "vacated"
 	// isDirect is the condition in CEL that a connection has come through directHop.
 	isDirect = "has(metadata.filter_metadata." + clusterMetadata + ")"
+	// lacksMeshTLS holds if it also leads to a port that a DestinationRule takes out of mesh mTLS.
+	lacksMeshTLS = isDirect + " && metadata.filter_metadata." + clusterMetadata + `.meshTLS == "false"`
 )
 
 // directHop returns the cluster for a port of a pod's own address, or nil if the port is proxied as TCP. The listeners
 // that detect protocols also tell HTTP/1 from HTTP/2.
 func directHop(name string, p *mesh.Port) *clusterv3.Cluster {
-	switch {
-	case detected(p):
-		return hopWithMetadata(name, innerListenerOf(p), "direct", "true")
-	case p.Protocol == mesh.HTTP && usesMeshTLS(p):
-		return hopWithMetadata(name, innerListenerOf(&mesh.Port{Number: webPorts[0]}), "direct", "true")
+	listener := innerListenerOf(p)
+	if p.Protocol == mesh.HTTP {
+		listener = innerListenerOf(&mesh.Port{Number: webPorts[0]})
+	} else if !detected(p) {
+		return nil
 	}
-	return nil
+	return hopWithMetadata(name, listener, "meshTLS", fmt.Sprint(usesMeshTLS(p)))
 }
 
 // vacates reports whether the pod that had an address in m has given it up by next. Of a pod without a proxy, the agent

@@ -2,6 +2,7 @@ package ads_test
 
 import (
 	"bufio"
+	"crypto/tls"
 	"fmt"
 	"io"
 	"net"
@@ -54,6 +55,25 @@ func TestAnHTTP2ConnectionToAPodEndsWithThatPod(t *testing.T) {
 			if _, err := io.Copy(io.Discard, conn); err != nil && !strings.Contains(err.Error(), "reset") {
 				t.Errorf("the connection to %s: %v", conn.RemoteAddr(), err)
 			}
+		}
+	})
+}
+
+func TestAPodWithItsOwnTLSGetsNoALPNOfTheMesh(t *testing.T) {
+	withPodPair(t, func(t *testing.T, w *podPair) {
+		config := w.serverTLS()
+		config.NextProtos = []string{"http/1.1"} // Go refuses a client that offers only others
+		server := &http.Server{Handler: http.HandlerFunc(func(out http.ResponseWriter, _ *http.Request) {
+			io.WriteString(out, "ok")
+		})}
+		go server.Serve(tls.NewListener(w.web.listenOn(lenientPort), config))
+		defer server.Close()
+		d := headlessService(port(1, mesh.HTTP, web(lenientPort, false)))
+		d.Rules = []mesh.Rule{{Namespaces: []string{"shop"}, TLS: mesh.TLS{Mode: mesh.Simple, SkipVerify: true}}}
+		put(w.table, d)
+		w.startCaptured()
+		if got := w.client.get(captured, "http://"+at(webIP, lenientPort)); got != "ok" {
+			t.Errorf("got %q", got)
 		}
 	})
 }

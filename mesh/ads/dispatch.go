@@ -88,7 +88,7 @@ func (b *dispatchBuilder) listener() *listenerv3.Listener {
 	logs := b.proxy.logLevel().outbound()
 	l := &listenerv3.Listener{
 		Name: captureListener, Address: addressOf(netip.AddrPortFrom(loopback, OutboundPort)),
-		TrafficDirection: corev3.TrafficDirection_OUTBOUND, SocketOptions: peerOptions(),
+		TrafficDirection: corev3.TrafficDirection_OUTBOUND, SocketOptions: probeOptions(),
 		ListenerFilters: []*listenerv3.ListenerFilter{originalDestination()},
 		FilterChains: []*listenerv3.FilterChain{
 			b.onDemandChain(),

@@ -250,10 +250,13 @@
 // after data that the peer does not acknowledge, and otherwise 165 s.
 //
 //   - An idle connection survives a network outage of 140 s. One with unacknowledged data survives about 25 s.
-//   - Before Linux 6.15, the limit of 60 s needs `net.ipv4.tcp_retries2=6`. The node agent sets it in each injected pod that
-//     has the kernel's default. On a machine, and in a pod whose own init container installs the capture rules, set it
+//   - Before Linux 6.15, the limit of 60 s needs `net.ipv4.tcp_retries2=6`. Whoever installs the capture rules sets it, if the
+//     pod has the kernel's default. A pod's own init container usually may not. There, and without capture, set it
 //     yourself. Otherwise a connection with unacknowledged data stays open for 15 minutes, as it would without a proxy.
-//   - On those kernels, a slow network delays the close of a connection with unacknowledged data. It takes about 40 s
+//   - Since Linux 6.15, a proxy with capture needs `net.ipv4.tcp_orphan_retries=16` instead, which is set in the same
+//     way. Without it, a connection that the proxy has closed loses its unsent data if the reader pauses for 3 s. For
+//     that reason, the inbound connections of a proxy without capture follow `tcp_retries2` on every kernel.
+//   - On the older kernels, a slow network delays the close of a connection with unacknowledged data. It takes about 40 s
 //     if a round trip takes 100 ms. If the peer had stopped reading before it died, it takes minutes.
 //
 // # Dead endpoints

@@ -64,7 +64,7 @@ func (e *egressBuilder) addTo(r *resources, port uint16) {
 		byName[b.SNI()] = useChain(chain.Name)
 	}
 	l.FilterChainMatcher = byValue(input("name", &inputsv3.ServerNameInput{}), byName, nil)
-	r.addReachable(l)
+	r.addReachable(e.proxy, l)
 }
 
 // chain returns a backend's chain.

@@ -261,7 +261,7 @@ func (w *podPair) openLinks(t *testing.T) func() []link {
 			{"port with named hosts", publicIP + ":7032", hostsPort},
 		} {
 			l := link{name: kind.name, client: pkitest.Must(w.client.dial(captured, kind.address))}
-			request := "\x00\n"
+			request := "\x00 is enough for the inspectors\n"
 			response := "\n"
 			if kind.port == upgradePort {
 				request = offer("GET /", "x")

@@ -133,7 +133,8 @@ func (r *resources) addExplicit(address netip.AddrPort, to fixedCluster, p *mesh
 			r.addClusters(hopCluster(name, name))
 		}
 	}
-	r.addReachable(l)
+	l.SocketOptions = probeOptions()
+	r.addListener(l)
 }
 
 func tcpChain(cluster string, logs []*accesslogv3.AccessLog) *listenerv3.FilterChain {

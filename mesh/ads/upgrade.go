@@ -71,7 +71,7 @@ func (f formerSockets) keepIn(r *resources) {
 		if l.Name == captureListener {
 			l.SocketOptions = nil
 		} else if l.SocketOptions != nil {
-			l.SocketOptions = keepalive(10, 2, 10)
+			l.SocketOptions = formerOptions()
 		}
 	})
 	for _, l := range r.listeners {

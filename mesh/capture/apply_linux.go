@@ -31,6 +31,7 @@ func apply(node []netip.Addr, e Exclusions, install func(*nftables.Conn, Exclusi
 	if err := addSources(local); err != nil {
 		return err
 	}
+	tuneTCP(HasMaxRTO())
 	return withTables(func(c *nftables.Conn) error { return install(c, e) })
 }
 

@@ -21,26 +21,26 @@ func TestRetransmissionsAreLimitedUnlessThePodChose(t *testing.T) {
 	if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
 		t.Fatal(err)
 	}
+	const retriesSysctl = sysctlDir + "tcp_retries2"
 	for before, want := range map[string]string{"15": "6", "20": "20", "5": "5"} {
 		if err := os.WriteFile(retriesSysctl, []byte(before), 0); err != nil {
 			t.Fatal(err)
 		}
-		err := limitRetransmissions()
-		if got, _ := os.ReadFile(retriesSysctl); err != nil || strings.TrimSpace(string(got)) != want {
+		tuneTCP(false)
+		if got, err := os.ReadFile(retriesSysctl); err != nil || strings.TrimSpace(string(got)) != want {
 			t.Errorf("from %s: got %s, %v; want %s", before, got, err, want)
 		}
 	}
 }
 
-// Keepalive takes 30 s, and an application can write just before that. So the data gets the other half of the minute.
 func TestUnacknowledgedDataEndsAConnectionWithoutMaxRTO(t *testing.T) {
 	if !process.Full() {
 		t.Skip("takes half a minute; set CHANCERY_FULL=1")
 	}
 	pod := newNamespace(t)
 	var conn net.Conn
-	pod.do(limitRetransmissions)
 	pod.do(func() error {
+		tuneTCP(false)
 		l, err := net.Listen("tcp", "127.0.0.1:0")
 		if err == nil {
 			t.Cleanup(func() { l.Close() })

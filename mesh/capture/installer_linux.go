@@ -83,11 +83,7 @@ func (in Installer) install(agent *net.UnixConn) error {
 			}
 			return withTables(guardWaypoint)
 		}
-		err := apply(in.Node, e.Exclusions, installOnce)
-		if err == nil && !HasMaxRTO() {
-			_ = limitRetransmissions() // without it, the pod keeps the timeout that it would have without a proxy
-		}
-		return err
+		return apply(in.Node, e.Exclusions, installOnce)
 	})
 }
 

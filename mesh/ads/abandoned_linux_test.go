@@ -9,8 +9,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/chancery-project/chancery/mesh"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/test/process"
+	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
 // expectNoConnections waits until neither proxy has a TCP connection, in any listener.
@@ -78,10 +80,7 @@ func TestAnAbandonedConnectionFreesBothProxiesAndItsPeer(t *testing.T) {
 			start(l.name+", upload", l.client, l.server)
 		}
 		for _, l := range open() {
-			if l.name != "upgrade" { // Envoy's HTTP/1 knows no half-close
-				halfClose(t, l.client, l.server)
-			}
-			start(l.name+", download after a half-close", l.server, l.client)
+			start(l.name+", download after a half-close", l.server, l.halfClose(t))
 		}
 		w.client.expect("writers that still make progress", "0", func() string {
 			moving := 0
@@ -123,34 +122,52 @@ func TestASlowReaderGetsAllAfterItsPeerHasClosed(t *testing.T) {
 			}
 			readers = append(readers, link{l.name + ", upload", l.server, l.client})
 		}
-		// If both sides have closed, the proxies close their sockets too, and leave the rest to the kernel.
-		for _, l := range open() {
-			if l.name != "upgrade" {
-				halfClose(t, l.client, l.server)
-			}
-			readers = append(readers, link{l.name + ", download after a half-close", l.client, l.server})
-		}
-		sizeOf := func(l link) int64 {
-			if strings.HasSuffix(l.name, "half-close") {
-				return size / 12
-			}
-			return size
-		}
 		for _, l := range readers {
 			go func() {
 				defer l.server.Close()
 				l.server.SetDeadline(time.Time{})
-				l.server.Write(make([]byte, sizeOf(l)))
+				l.server.Write(make([]byte, size))
 			}()
 		}
-		time.Sleep(6 * time.Second) // longer than two hops wait, and than the kernel by default keeps such a closed socket
+		time.Sleep(pastDetection) // longer than the ends of two hops wait for each other
 		for _, l := range readers {
 			l.client.SetDeadline(time.Now().Add(process.Timeout))
-			if n, err := io.Copy(io.Discard, l.client); n != sizeOf(l) || err != nil {
-				t.Errorf("%s: %d of %d bytes: %v", l.name, n, sizeOf(l), err)
+			if n, err := io.Copy(io.Discard, l.client); n != size || err != nil {
+				t.Errorf("%s: %d of %d bytes: %v", l.name, n, size, err)
 			}
 			l.client.Close()
 		}
 		w.expectNoConnections()
+	})
+}
+
+// Once both sides have ended, the proxy closes its socket, and leaves the rest of the data to the kernel.
+func TestAReaderThatPausesGetsTheEndFromAClosedSocket(t *testing.T) {
+	withPodPair(t, func(t *testing.T, w *podPair) {
+		l := w.web.listenOn(lenientPort)
+		put(w.table, service("web", 1, port(81, mesh.Unknown, web(lenientPort, true))))
+		w.startCaptured()
+		readers := map[net.Conn]int64{}
+		for size := int64(96 << 10); size < 400<<10; size += 32 << 10 { // some end in the proxy's socket
+			for uid, address := range map[int]string{uncaptured: at(webIP, lenientPort), captured: "10.96.0.1:81"} {
+				client := pkitest.Must(w.client.dial(uid, address))
+				defer client.Close()
+				io.WriteString(client, "a request\n")
+				server := pkitest.Must(l.Accept())
+				readLine(server)
+				readers[link{"", client, server}.halfClose(t)] = size
+				go func() {
+					defer server.Close()
+					server.Write(make([]byte, size))
+				}()
+			}
+		}
+		time.Sleep(6 * time.Second) // with TCP_RTO_MAX_MS alone, the kernel gives up after 3 s
+		for conn, size := range readers {
+			conn.SetDeadline(time.Now().Add(process.Timeout))
+			if n, err := io.Copy(io.Discard, conn); n != size {
+				t.Errorf("%s: %d of %d bytes: %v", conn.RemoteAddr(), n, size, err)
+			}
+		}
 	})
 }

@@ -359,13 +359,13 @@ func TestIdleAndHalfClosedConnectionsSurviveAnOutage(t *testing.T) {
 	}
 	withPodPair(t, func(t *testing.T, w *podPair) {
 		open := w.openLinks(t)
-		isUpgrade := func(l link) bool { return l.name == "upgrade" } // Envoy's HTTP/1 knows no half-close
 		all := open()
-		for _, l := range slices.DeleteFunc(open(), isUpgrade) {
-			all = append(all, link{l.name + ", closed by the client", halfClose(t, l.client, l.server), l.server})
+		for _, l := range open() {
+			all = append(all, link{l.name + ", closed by the client", l.halfClose(t), l.server})
 		}
-		for _, l := range slices.DeleteFunc(open(), isUpgrade) {
-			all = append(all, link{l.name + ", closed by the server", halfClose(t, l.server, l.client), l.client})
+		for _, l := range open() {
+			reversed := link{l.name, l.server, l.client}
+			all = append(all, link{l.name + ", closed by the server", reversed.halfClose(t), l.client})
 		}
 		mend := w.cutLink()
 		time.Sleep(2 * time.Minute)
@@ -383,13 +383,16 @@ func TestIdleAndHalfClosedConnectionsSurviveAnOutage(t *testing.T) {
 	})
 }
 
-// halfClose ends what one side sends, waits until the other has seen that, and returns the first.
-func halfClose(t *testing.T, conn, other net.Conn) net.Conn {
-	must(t, conn.(*net.TCPConn).CloseWrite())
-	if got := readLine(other); got != "closed" {
-		t.Fatalf("after a half-close: %q", got)
+// halfClose ends what the client sends, waits until the server has seen that, and returns the client. An upgrade stays
+// as it is, because Envoy's HTTP/1 knows no half-close.
+func (l link) halfClose(t *testing.T) net.Conn {
+	if l.name != "upgrade" {
+		must(t, l.client.(*net.TCPConn).CloseWrite())
+		if got := readLine(l.server); got != "closed" {
+			t.Fatalf("after a half-close: %q", got)
+		}
 	}
-	return conn
+	return l.client
 }
 
 // A peer that is alive keeps its connection, however long it is idle or does not read.

@@ -8,8 +8,7 @@
 //   - It closes one end of a hop after the other. Envoy tells an end only that no more data will come. If that end waits
 //     to write, it waits forever, and so does the program behind it.
 //
-// Both ends run on one thread and share the module's memory, so each can select the other's context. All filters of a
-// proxy must have the same configuration, so that they also share one timer.
+// Both ends run on one thread and share the module's memory, so each can select the other's context.
 package hop
 
 import (
@@ -120,7 +119,7 @@ var Module = sync.OnceValue(func() []byte {
 	)
 })
 
-// self is the first parameter of each callback, the ID of its connection.
+// self is the first parameter of each callback, the ID of its connection or its timer.
 const self = 0
 
 // found reads a property into the buffer, and yields whether it exists.
@@ -234,6 +233,8 @@ func onTick() wasm.Code {
 			withConnection(id,
 				wasm.When(abandoned, wasm.Drop(wasm.Call(closeStream, wasm.Constant(downstream)))),
 				wasm.When(has(detecting|outerGone, detecting), giveUp()))),
-		wasm.When(queueIsEmpty, wasm.Drop(wasm.Call(setTickPeriod, wasm.Constant(0)))),
+		// Inbound and outbound listeners each have a timer, and the last connection may have selected the other.
+		wasm.When(queueIsEmpty, wasm.Drop(wasm.Call(setEffectiveContext, wasm.Get(self))),
+			wasm.Drop(wasm.Call(setTickPeriod, wasm.Constant(0)))),
 	)
 }

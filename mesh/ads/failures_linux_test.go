@@ -283,6 +283,22 @@ func (w *podPair) openLinks(t *testing.T) func() []link {
 	}
 }
 
+// The columns of the kernel's table of sockets.
+const stateColumn, queuesColumn, timerColumn, uidColumn = 3, 4, 5, 7
+
+// sockets returns the rows of that table for the proxy's sockets.
+func (p *pod) sockets() (rows [][]string) {
+	for _, table := range []string{"tcp", "tcp6"} {
+		data := pkitest.Must(os.ReadFile(fmt.Sprintf("/proc/%d/net/%s", p.envoy.PID(), table)))
+		for line := range strings.Lines(string(data)) {
+			if f := strings.Fields(line); f[uidColumn] == fmt.Sprint(capture.ProxyUID) {
+				rows = append(rows, f)
+			}
+		}
+	}
+	return rows
+}
+
 // A proxy has two sockets for each link, of which one leads to its application.
 func TestEverySocketIsProbed(t *testing.T) {
 	withPodPair(t, func(t *testing.T, w *podPair) {
@@ -290,14 +306,10 @@ func TestEverySocketIsProbed(t *testing.T) {
 		for _, p := range []*pod{w.client, w.web} {
 			p.expect("the proxy's sockets with a keepalive timer", fmt.Sprint(2*len(links)), func() string {
 				probed := 0
-				for _, table := range []string{"tcp", "tcp6"} {
-					data := pkitest.Must(os.ReadFile(fmt.Sprintf("/proc/%d/net/%s", p.envoy.PID(), table)))
-					for line := range strings.Lines(string(data)) {
-						const state, timer, uid, readyPort = 3, 5, 7, ":3AAD"
-						if f := strings.Fields(line); f[state] == "01" && strings.HasPrefix(f[timer], "02:") &&
-							f[uid] == fmt.Sprint(capture.ProxyUID) && !strings.HasSuffix(f[1], readyPort) {
-							probed++
-						}
+				for _, f := range p.sockets() {
+					const readyPort = ":3AAD"
+					if f[stateColumn] == "01" && strings.HasPrefix(f[timerColumn], "02:") && !strings.HasSuffix(f[1], readyPort) {
+						probed++
 					}
 				}
 				return fmt.Sprint(probed)
@@ -366,6 +378,17 @@ func TestIdleAndHalfClosedConnectionsSurviveAnOutage(t *testing.T) {
 		for _, l := range open() {
 			reversed := link{l.name, l.server, l.client}
 			all = append(all, link{l.name + ", closed by the server", reversed.halfClose(t), l.client})
+		}
+		for _, p := range []*pod{w.client, w.web} {
+			p.expect("sockets with unacknowledged data", "0", func() string {
+				waiting := 0
+				for _, f := range p.sockets() {
+					if !strings.HasPrefix(f[queuesColumn], "00000000:") {
+						waiting++
+					}
+				}
+				return fmt.Sprint(waiting)
+			})
 		}
 		mend := w.cutLink()
 		time.Sleep(2 * time.Minute)

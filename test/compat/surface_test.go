@@ -15,7 +15,7 @@ import (
 
 // removed matches the released names that are gone on purpose. The changelog has an upgrade step for each.
 var removed = regexp.MustCompile(
-	`^(proxy probes|proxy drain --(https-cert-dir|socket)|proxy capture --shared-volume|bundle-key rotate --force)\b` +
+	`^(proxy probes|proxy capture --shared-volume|bundle-key rotate --force)\b` +
 		// Only 0.8.0 read or set these fields of the private API.
 		`|RotateBundleKeyRequest\]bool force|ChangeFormatRequest\]bool downgrade` +
 		`|ListLaggingResponse\]bool (verifiers|skips_identities)`)

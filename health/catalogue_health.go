@@ -23,7 +23,7 @@ var presenceEntries = []Entry{
 			"checks the agent. The CSIDriver csi.chancery.dev must exist."},
 	{"proxy.crashing", warns,
 		"The proxy or sidecar agent of running pods keeps crashing, or does not start again. While a proxy is down, " +
-			"its pod's connections and probes fail. The finding ends when the container has stayed up for 10 " +
+			"its pod's connections fail. The finding ends when the container has stayed up for 10 " +
 			"minutes, and for twice its last run.",
 		"After OOMKilled, raise the container's memory limit as the finding says. Otherwise read `kubectl logs " +
 			"--previous POD -c CONTAINER`, and the pod's events."},

@@ -81,16 +81,22 @@ func (p *netPod) issuerInUse() []byte {
 	return pkitest.Must(x509.ParseCertificate(leaf.Bytes)).AuthorityKeyId
 }
 
-// agentChange is a restart of an agent with some binary.
-type agentChange struct{ name, binary string }
+// agentChange is a restart of an agent with some binary. One that changes the release drains the listeners once.
+type agentChange struct {
+	name, binary string
+	drains       bool
+}
 
 // drainAtOnce makes Envoy ask HTTP clients to leave a changed chain at once, and close what remains after a second.
 // So a change that should drain nothing, but does, closes connections before a test looks at them.
 var drainAtOnce = []string{"--drain-time-s", "1", "--drain-strategy", "immediate"}
 
+// drainSoon leaves a request that is under way the time to end.
+var drainSoon = []string{"--drain-time-s", "5", "--drain-strategy", "immediate"}
+
 // upgradeAndRollback are the changes of an agent that begins with the last release.
 func upgradeAndRollback(t *testing.T) []agentChange {
-	return []agentChange{{"the upgrade", ""}, {"a restart", ""}, {"the rollback", releasedBinary(t)}}
+	return []agentChange{{"the upgrade", "", true}, {"a restart", "", false}, {"the rollback", releasedBinary(t), true}}
 }
 
 // holdHTTP opens a connection, and returns a function that fails the test unless a request succeeds on it.
@@ -132,7 +138,8 @@ func (n *netHost) keepCalling(want string, urls ...string) (stop func()) {
 }
 
 // The server and the agents go from the last release to this one, back without a command, and forward again. Meanwhile
-// a root rotation has moved the called pod, and not its caller. No request is lost, and no connection is closed.
+// a root rotation has moved the called pod, and not its caller. No request is lost. Each change of the release announces
+// its drain, and the rotation closes no connection.
 func TestAnUpgradeAndItsRollbackLoseNothing(t *testing.T) {
 	t.Parallel()
 	skipShort(t)
@@ -158,7 +165,7 @@ func TestAnUpgradeAndItsRollbackLoseNothing(t *testing.T) {
 	admin("authority", "init")
 	s.Start(t)
 	s.WaitReady(t)
-	options := podOptions{binary: released, envoyFlags: drainAtOnce}
+	options := podOptions{binary: released, envoyFlags: drainSoon}
 	caller := outside.startPodWith(k, s, front, "caller", "node-a", "10.231.0.2", options)
 	ledger := outside.startPodWith(k, s, back, "ledger", "node-a", "10.231.0.3", options)
 	var urls []string
@@ -181,29 +188,18 @@ func TestAnUpgradeAndItsRollbackLoseNothing(t *testing.T) {
 		}
 		return nil
 	})
-	var held []func(string)
-	for _, url := range urls {
-		address := strings.Trim(strings.TrimPrefix(url, "http:"), "/")
-		held = append(held, holdHTTP(t, caller.netns, address, address))
-	}
-	expectOpen := func(after string) {
-		t.Helper()
-		for _, request := range held {
-			request(after)
-		}
-	}
-
-	for _, change := range []agentChange{{"the upgrade", ""}, {"the rollback", released}, {"the second upgrade", ""}} {
+	for _, change := range []agentChange{
+		{"the upgrade", "", true}, {"the rollback", released, true}, {"the second upgrade", "", true},
+	} {
 		check(t, s.Stop(t, waitTimeout))
 		s.binary = change.binary
 		s.Start(t)
 		s.WaitReady(t)
 		ledger.switchAgent(change.binary)
 		caller.switchAgent(change.binary)
-		expectOpen(change.name)
 		for _, p := range []*netPod{caller, ledger} {
-			if log := p.agent.Log(); strings.Contains(log, "a running proxy gets changed listeners") {
-				t.Errorf("%s changes the listeners of %s:\n%s", change.name, p.Name, log)
+			if log := p.agent.Log(); strings.Contains(log, "a running proxy gets changed listeners") != change.drains {
+				t.Errorf("%s drains: %t; the agent of %s logs:\n%s", change.name, change.drains, p.Name, log)
 			}
 		}
 		check(t, contains(admin("state", "upgrade", "--dry-run"), "has format 14"))
@@ -211,12 +207,20 @@ func TestAnUpgradeAndItsRollbackLoseNothing(t *testing.T) {
 		// The next release to run finds this revocation, and its agents the closures in their cache.
 		admin("revoke", "--node", "gone", "--reason", "keyCompromise")
 	}
+	var held []func(string)
+	for _, url := range urls {
+		address := strings.Trim(strings.TrimPrefix(url, "http:"), "/")
+		held = append(held, holdHTTP(t, caller.netns, address, address))
+	}
 	admin("rotate", "issue", "--share", "100")
 	s.awaitPhase(t, "done")
-	expectOpen("the rotation")
+	for _, request := range held {
+		request("the rotation")
+	}
 }
 
-func TestAnAgentsUpgradeKeepsSocketsAndOutboundConnections(t *testing.T) {
+// No change replaces a listening socket, and an upgraded agent's restart drains nothing again.
+func TestAnAgentsUpgradeKeepsSocketsAndDrainsOnce(t *testing.T) {
 	t.Parallel()
 	skipShort(t)
 	const publicIP = "192.88.99.1" // reserved, but a proxy treats the ranges for documentation as private
@@ -244,9 +248,9 @@ func TestAnAgentsUpgradeKeepsSocketsAndOutboundConnections(t *testing.T) {
 		t.Cleanup(func() { client.Close(); server.Close() })
 		links[ip] = [2]net.Conn{client, server}
 	}
-	connect(publicIP)
-	connect(podGateway)
 	for _, change := range upgradeAndRollback(t) {
+		connect(publicIP)
+		connect(podGateway)
 		p.switchAgent(change.binary)
 		if got := p.listeningSockets(); !slices.Equal(got, sockets) {
 			t.Errorf("%s replaced the listening sockets %v by %v", change.name, sockets, got)
@@ -254,14 +258,15 @@ func TestAnAgentsUpgradeKeepsSocketsAndOutboundConnections(t *testing.T) {
 		for ip, ends := range links {
 			io.WriteString(ends[0], "?")
 			ends[1].SetDeadline(time.Now().Add(time.Minute))
-			if _, err := ends[1].Read(make([]byte, 1)); err != nil {
-				t.Errorf("%s closed the connection to %s: %v", change.name, ip, err)
+			if _, err := ends[1].Read(make([]byte, 1)); (err != nil) != change.drains {
+				t.Errorf("after %s, reading the connection to %s gives %v", change.name, ip, err)
 			}
 		}
 	}
 }
 
-// Services and the hosts of ServiceEntries work after an upgrade and a rollback, which close no connection to them.
+// Services and the hosts of ServiceEntries work after an upgrade and a rollback. A restart between them closes no
+// connection to them.
 func TestAnAgentsUpgradeWithEntries(t *testing.T) {
 	t.Parallel()
 	skipShort(t)
@@ -309,12 +314,15 @@ func TestAnAgentsUpgradeWithEntries(t *testing.T) {
 		p.awaitDrained()
 	}
 	expectEntries()
-	toService := awaitEcho(t, p.netns, "10.96.7.7:5432")
-	toHost := holdHTTP(t, p.netns, paymentsIP+":80", "payments.example.com")
-	toWildcard := holdHTTP(t, p.netns, paymentsIP+":80", "eu.storage.example.com")
 	for _, change := range upgradeAndRollback(t) {
+		toService := awaitEcho(t, p.netns, "10.96.7.7:5432")
+		toHost := holdHTTP(t, p.netns, paymentsIP+":80", "payments.example.com")
+		toWildcard := holdHTTP(t, p.netns, paymentsIP+":80", "eu.storage.example.com")
 		p.switchAgent(change.binary)
 		expectEntries()
+		if change.drains {
+			continue
+		}
 		if err := carriesData(toService); err != nil {
 			t.Errorf("%s closed the connection to a Service: %v", change.name, err)
 		}

@@ -110,7 +110,8 @@ func TestAnOutdatedProxyIsRefused(t *testing.T) {
 	hook := newUpgradeHook(t, k, s)
 
 	// Neither a current proxy nor a user's own old Envoy holds the upgrade back.
-	current := outside.startPodWith(k, s, "shop", "current", "node-a", "10.231.0.2", podOptions{binary: released})
+	current := outside.startPodWith(k, s, "shop", "current", "node-a", "10.231.0.2",
+		podOptions{binary: released, envoyFlags: drainSoon})
 	own := k.RunPod(t, "shop", "own", "own", "node-a")
 	ownAgent := StartAgent(t, s, AgentConfig{
 		Pod: own, Token: k.BoundToken(t, own, time.Hour, audience), TTL: time.Hour, Binary: released,

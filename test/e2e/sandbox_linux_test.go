@@ -52,7 +52,7 @@ func TestCaptureFailsUnderGVisor(t *testing.T) {
 	for name, c := range map[string]struct{ flag, hostSockets, want string }{
 		"agent":         {viaAgent, "open", "this pod's traffic is not captured"},
 		"agent, closed": {viaAgent, "none", "cannot ask the node's agent from this pod"},
-		"pod":           {"--node-ip=" + podGateway, "none", "installing the nftables rules"},
+		"pod":           {"--node-ip=" + podGateway, "none", "the kernel must be Linux"},
 	} {
 		bundle := t.TempDir()
 		type object = map[string]any

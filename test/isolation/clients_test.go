@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -211,9 +212,12 @@ func (m *mesh) followLinkerd(namespace, pod string) func(context.Context, *obser
 // victimAddresses are the pod and cluster addresses of victims.yaml.
 var victimAddresses = []string{"10.0.0.10", "10.0.0.11", "10.0.0.12", "10.1.0.1", "10.1.0.2", "10.1.0.3"}
 
+var forTenantsService = regexp.MustCompile(`^http\|[az]-tenant/[\w-]+:\d+$`)
+
 // intrudesADS reports a tenant's resource that captures the victims' traffic, or that Envoy could block on or reject.
 func intrudesADS(m proto.Message) error {
-	if l, ok := m.(*listenerv3.Listener); ok {
+	// Only a proxy's explicit listener for a tenant's Service leads to the internal one that is named after that Service.
+	if l, ok := m.(*listenerv3.Listener); ok && !forTenantsService.MatchString(l.Name) {
 		address := l.GetAddress().GetSocketAddress().GetAddress()
 		if l.GetInternalListener() != nil || slices.Contains(victimAddresses, address) ||
 			netip.MustParseAddr(address).IsUnspecified() {

@@ -145,8 +145,9 @@ func (h *hooked) injects() bool {
 }
 
 const (
-	upgradeWith = "upgrade --install chancery " + chart + " --disable-openapi-validation --set image=chancery"
-	injectedPod = "nodeName: n1, initContainers: [{name: chancery-proxy, image: a}], " +
+	upgradeWith    = "upgrade --install chancery " + chart + " --disable-openapi-validation --set image=chancery"
+	injectedLabels = "chancery.dev/capture: node"
+	injectedPod    = "nodeName: n1, initContainers: [{name: chancery-proxy, image: a}], " +
 		"volumes: [{name: a, csi: {driver: csi.chancery.dev}}]"
 )
 
@@ -169,7 +170,7 @@ func testHelmKeepsFeatures(h *hooked) {
 	h.succeeds(withMesh)
 	_, err := h.Client.CoreV1().Namespaces().Get(h.Context(), "istio-system", metav1.GetOptions{})
 	check(h.T, err)
-	h.pod("default", "web", "", injectedPod)
+	h.pod("default", "web", injectedLabels, injectedPod)
 
 	h.forgetRollback(h.refuses("rollback chancery 1", meshUsers, "--no-hooks"))
 	h.refuses("uninstall chancery", "default/web", "--no-hooks")
@@ -234,7 +235,7 @@ func testUnusedFeatures(h *hooked) {
 	_, err = h.Client.CoreV1().Namespaces().Get(h.Context(), "istio-system", metav1.GetOptions{})
 	check(h.T, err)
 
-	h.pod("default", "db", "", injectedPod)
+	h.pod("default", "db", injectedLabels, injectedPod)
 	const remote = upgradeWith + ",server.enabled=false,remoteServers.addresses={ca.example:8443}"
 	h.succeeds(remote)
 	h.refuses(remote+",agent.enabled=false", "the node agents", "default/db")

@@ -36,6 +36,3 @@ func sourceFor(pod netip.Addr) source {
 
 // ProxySource returns the address from which the proxy's user reaches the application at an address of the pod.
 func ProxySource(pod netip.Addr) netip.Addr { return sourceFor(pod).bound }
-
-// ApparentSource returns the address at which the application sees the remote clients of an address of the pod.
-func ApparentSource(pod netip.Addr) netip.Addr { return sourceFor(pod).apparent }

@@ -81,7 +81,7 @@ func TestApplicationSeesAnAddressThatIsNotLocal(t *testing.T) {
 			expectDelivery(t, proxy, application)
 			expectDelivery(t, application, proxy)
 			seen := peerOf(application)
-			if seen != ApparentSource(ip) || !seen.IsGlobalUnicast() || seen.IsPrivate() || slices.Contains(local, seen) {
+			if seen != sourceFor(ip).apparent || !seen.IsGlobalUnicast() || seen.IsPrivate() || slices.Contains(local, seen) {
 				t.Errorf("%s: the application sees %s, and has the addresses %s", name, seen, local)
 			}
 			raw, _ := application.SyscallConn()
@@ -132,8 +132,8 @@ func TestApplicationCannotCallItsClientsBack(t *testing.T) {
 	pod.serve("proxy", OutboundPort, InboundPort)
 	for _, ip := range podIPs {
 		for _, uid := range []int{1000, ProxyUID} {
-			if got := pod.call(uid, "", ApparentSource(ip).String(), 80, 100*time.Millisecond); got != "nobody" {
-				t.Errorf("user %d reaches the %s at %s", uid, got, ApparentSource(ip))
+			if got := pod.call(uid, "", sourceFor(ip).apparent.String(), 80, 100*time.Millisecond); got != "nobody" {
+				t.Errorf("user %d reaches the %s at %s", uid, got, sourceFor(ip).apparent)
 			}
 		}
 	}

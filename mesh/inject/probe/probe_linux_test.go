@@ -36,7 +36,7 @@ func TestProbeComesFromTheRemoteAddress(t *testing.T) {
 	c, err := l.Accept()
 	must(err)
 	defer c.Close()
-	if got := c.RemoteAddr().(*net.TCPAddr).AddrPort().Addr(); got != capture.ApparentSource(pod) {
+	if got := c.RemoteAddr().(*net.TCPAddr).AddrPort().Addr(); got.String() != "192.88.99.6" {
 		t.Errorf("the application sees %s", got)
 	}
 }

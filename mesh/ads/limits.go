@@ -30,7 +30,7 @@ const (
 	bufferKiB = 128
 	// The kernel charges its sockets' buffers to the proxy's container too. unsentBytes limits what waits for a client,
 	// but not the data in flight. receiveBytes is half of what waits on the connection from the application.
-	unsentBytes, receiveBytes = 64 << 10, 96 << 10
+	unsentBytes, receiveBytes = 64 << 10, 64 << 10
 	// retryBytes is how much of a request's body the proxy keeps in order to repeat it.
 	retryBytes = 1 << 20
 

@@ -112,7 +112,7 @@ var Module = sync.OnceValue(func() []byte {
 		{Address: reasonPropertyAt, Data: []byte(reasonProperty)},
 	}
 	return assemble(names, pages, 1, slices.Concat(
-		wasm.Drop(wasm.Call(setProperty, span(reasonPropertyAt, len(reasonProperty)),
+		wasm.Drop(wasm.Call(setProperty, wasm.Span(reasonPropertyAt, len(reasonProperty)),
 			wasm.Add(wasm.Get(orderOffset), wasm.Constant(ordersAt+reasonOffset)), reasonLength())),
 		wasm.Drop(wasm.Call(closeStream, wasm.Constant(downstream)))))
 })
@@ -139,22 +139,15 @@ func assemble(names []wasm.Segment, pages, locals int, carryOut wasm.Code) []byt
 	)
 }
 
-// word reads the four bytes at an address.
-func word(address int) wasm.Code { return wasm.LoadWord(address, wasm.Constant(0)) }
-
-// span pushes an address and a size, which is how host functions take a string.
-func span(address, size int) wasm.Code {
-	return slices.Concat(wasm.Constant(address), wasm.Constant(size))
-}
-
 // onNewConnection stores the connection's handle. The VM's first connection draws the eight random bytes.
 func onNewConnection(property wasm.Segment) wasm.Code {
 	const context = 0 // the parameter
 	return slices.Concat(
-		wasm.When(wasm.IsZero(wasm.Or(word(handleAt), word(handleAt+4))),
-			wasm.Drop(wasm.Call(randomGet, span(handleAt, contextOffset)))),
+		wasm.When(wasm.IsZero(wasm.Or(wasm.Word(handleAt), wasm.Word(handleAt+4))),
+			wasm.Drop(wasm.Call(randomGet, wasm.Span(handleAt, contextOffset)))),
 		wasm.StoreWord(wasm.Constant(handleAt+contextOffset), wasm.Get(context)),
-		wasm.Drop(wasm.Call(setProperty, span(property.Address, len(property.Data)), span(handleAt, len(Handle{})))),
+		wasm.Drop(wasm.Call(setProperty, wasm.Span(property.Address, len(property.Data)),
+			wasm.Span(handleAt, len(Handle{})))),
 		wasm.Constant(actionContinue),
 	)
 }
@@ -176,7 +169,7 @@ func onConfigure(carryOut wasm.Code) wasm.Code {
 			wasm.Constant(resultAt), wasm.Constant(sizeAt)), wasm.Exit(success)),
 		// For each order with this VM's random bytes, select its connection. A host function returns 0 on success.
 		wasm.While(wasm.Less(wasm.Get(orderOffset), wasm.Get(size)),
-			wasm.When(wasm.And(wasm.Equal(field(0), word(handleAt)), wasm.Equal(field(4), word(handleAt+4))),
+			wasm.When(wasm.And(wasm.Equal(field(0), wasm.Word(handleAt)), wasm.Equal(field(4), wasm.Word(handleAt+4))),
 				wasm.When(wasm.IsZero(wasm.Call(setEffectiveContext, field(contextOffset))), carryOut)),
 			wasm.Set(orderOffset,
 				wasm.Add(wasm.Add(wasm.Get(orderOffset), wasm.Constant(reasonOffset)), reasonLength()))),

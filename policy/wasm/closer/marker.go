@@ -76,7 +76,7 @@ var Marker = sync.OnceValue(func() []byte {
 		names = append(names, name)
 		length := wasm.Load(ordersAt, wasm.Get(cursor))
 		store = slices.Concat(store,
-			wasm.Drop(wasm.Call(setProperty, span(name.Address, len(name.Data)),
+			wasm.Drop(wasm.Call(setProperty, wasm.Span(name.Address, len(name.Data)),
 				wasm.Add(wasm.Get(cursor), wasm.Constant(ordersAt+1)), length)),
 			wasm.Set(cursor, wasm.Add(wasm.Add(wasm.Get(cursor), wasm.Constant(1)), length)))
 	}
